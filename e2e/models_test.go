@@ -175,10 +175,15 @@ func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
 	if out, err := runOllama(t, c[1], "pull", "nowhere:v1"); err == nil || !strings.Contains(out, "file does not exist") {
 		t.Errorf("%v: %s", err, out)
 	}
-	if out, err := runOllama(t, c[0], "rm", "far:v1"); err != nil { // although somebody has pulled it on each
-		t.Errorf("%v: %s", err, out)
-	}
+
+	// Each machine has pulled the model, so each has an original that only its own command deletes.
 	for _, m := range c {
+		if names, _ := m.folderOf(t); len(names) != 1 {
+			t.Errorf("%s has %v before its own deletion, want its original", m.name, names)
+		}
+		if out, err := runOllama(t, m, "rm", "far:v1"); err != nil {
+			t.Errorf("%v: %s", err, out)
+		}
 		eventually(t, m.name+" has deleted it", func() bool {
 			names, _ := m.folderOf(t)
 			return len(names) == 0

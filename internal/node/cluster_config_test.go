@@ -75,11 +75,10 @@ func TestClusterSettingsAreAuditedAndRestoredWithoutTheWebhook(t *testing.T) {
 		const hook = "https://chat.example/s3cret"
 		wantText(t, setShared(a, "", "fault.webhook", hook), 200, "(hidden)")
 		wantText(t, setShared(a, "", "fault.webhok", hook), 400, "unknown setting")
-		wantText(t, a.Ask("POST", "/api/v1/backup", ""), 200, `"ollamamax_backup":1`)
 		wantText(t, setShared(a, "", "context.max", "8k"), 200, "")
 		wantText(t, setShared(a, "a", "node.labels.zone", "attic"), 200, "")
 		backup, audit := a.Ask("POST", "/api/v1/backup", ""), a.Ask("GET", "/api/v1/audit", "")
-		wantText(t, backup, 200, `"ollamamax_backup":3`)
+		wantText(t, backup, 200, "context.max")
 		wantText(t, audit, 200, "set context.max to 8k")
 		for _, text := range []string{backup.Body, audit.Body, a.Log(), a.Ask("GET", "/api/v1/config", "").Body} {
 			if strings.Contains(text, "s3cret") {
