@@ -14,6 +14,8 @@ const nas, pc, laptop = "nas", "pc", "laptop"
 // ownNames are the names that no registry has.
 var ownNames = []string{"mine", "draft"}
 
+var allNames = slices.Concat(registryNames, ownNames)
+
 // homeSetup is what a home has before its first step.
 type homeSetup struct {
 	seed        int // decides the identities of the nodes
@@ -71,7 +73,6 @@ const (
 // homeDice remember what earlier steps have probably done, so that most steps meet a model and a machine that is on.
 type homeDice struct {
 	dice
-	ways    dice // for drawWayOfGuest, so that it changes no other draw of a seed
 	setup   homeSetup
 	names   []string // that a machine may have; a name that was used often is there often
 	missing string   // the machine that is off or away
@@ -80,7 +81,6 @@ type homeDice struct {
 
 func drawHome(seed int) (homeSetup, []homeStep) {
 	r := &homeDice{dice: dice{rand.New(rand.NewPCG(uint64(seed), 1))}}
-	r.ways = dice{rand.New(rand.NewPCG(uint64(seed), 2))}
 	r.setup.seed = seed
 	r.drawSetup()
 
@@ -138,26 +138,29 @@ func (r *homeDice) drawActions() []homeAction {
 	}
 
 	switch n := r.IntN(100); {
-	case n < 11:
+	case n < 9:
 		return []homeAction{r.drawPull(r.registryName())}
-	case n < 20:
+	case n < 17:
 		return []homeAction{r.drawPull(r.knownName())}
-	case n < 27:
+	case n < 24:
 		return []homeAction{r.drawCommand("run", oneOf(r.dice, r.knownName(), r.knownName(), r.registryName()))}
-	case n < 44:
+	case n < 39:
 		return []homeAction{r.drawCreation()}
-	case n < 65:
+	case n < 56:
 		return []homeAction{r.drawCommand("rm", r.knownName())}
-	case n < 68:
+	case n < 58:
 		at := r.machine()
 		return []homeAction{listing{at, r.port(at)}}
-	case n < 72:
+	case n < 69:
 		return []homeAction{r.drawDirectCommand()}
-	case n < 75:
+	case n < 72:
 		name := r.registryName()
 		r.names = append(r.names, name)
 		return []homeAction{clusterPull{r.machine(), name}}
-	case n < 90:
+	case n < 78:
+		at, name := r.machine(), r.knownName()
+		return []homeAction{oneOf[homeAction](r.dice, clusterDeletion{at, name}, deletionEverywhere{at, name}, removal{at, name, r.machine()})}
+	case n < 89:
 		name := r.knownName()
 		return []homeAction{r.drawPin(name), r.drawUnload(name)}
 	default:
@@ -173,10 +176,9 @@ func (r *homeDice) drawCommand(verb, name string) command {
 	return command{at: at, port: r.port(at), verb: verb, name: name}
 }
 
-// drawWayOfGuest draws how a guest reaches the cluster, and names the model.
+// drawWayOfGuest draws how a guest reaches the cluster.
 func (r *homeDice) drawWayOfGuest(c command) command {
-	c.byID = c.verb == "rm" && r.ways.chance(0.6)
-	c.port = oneOf(r.ways, connectPort, connectPort, clusterPort, takenPort)
+	c.port = oneOf(r.dice, connectPort, connectPort, clusterPort, takenPort)
 
 	hasTakenPort := r.setup.takeover && c.at != r.setup.noEngine
 	if c.port == takenPort && !hasTakenPort {
@@ -242,13 +244,20 @@ func (r *homeDice) drawCreation() command {
 	return c
 }
 
+// drawDirectCommand draws a new model, a new version or a deletion.
 func (r *homeDice) drawDirectCommand() directCommand {
-	c := command{at: r.machine(), port: enginePort, verb: "pull", name: r.registryName()}
-	if !r.setup.directNames || r.chance(0.5) {
+	c := command{at: r.machine(), port: enginePort, name: r.knownName()}
+	switch n := r.IntN(10); {
+	case n < 4:
+		c.verb = "rm"
+	case n < 6 && r.setup.directNames:
+		c.verb = "pull"
+		c.name = r.registryName()
+	default:
 		c.verb = "create"
-		c.base = r.knownName()
-		c.name = oneOf(r.dice, ownNames[0], r.knownName())
-		c.system = "Made on " + c.at
+		c.base = c.name
+		c.name = oneOf(r.dice, c.base, c.base, ownNames[0], r.knownName())
+		c.system = fmt.Sprint("Draft ", r.between(1, 9), " on ", c.at)
 	}
 
 	r.names = append(r.names, c.name)
@@ -262,10 +271,12 @@ func (r *homeDice) drawNewVersion() []homeAction {
 		name = r.registryName()
 	}
 
-	if r.chance(0.5) {
-		return []homeAction{release{name}, r.drawPull(name)}
+	at := r.machine()
+	asks := []homeAction{r.drawPull(name), r.drawPull(name), clusterPull{at, name}, update{at, r.setup.smallDisks}, update{at, false}}
+	if r.setup.directNames {
+		asks = append(asks, directCommand{command{at: at, port: enginePort, verb: "pull", name: name}})
 	}
-	return []homeAction{release{name}, update{at: r.machine(), littleDisk: r.setup.smallDisks}}
+	return []homeAction{release{name}, oneOf(r.dice, asks...)}
 }
 
 // drawMove takes a machine away, or brings it back. At most one is missing at a time.

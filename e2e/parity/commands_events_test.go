@@ -20,7 +20,6 @@ func (d departure) play(h *home) {
 		return
 	}
 
-	h.atDeparture = h.look()
 	m := h.machine(d.machine)
 	switch d.way {
 	case shutsDown:
@@ -53,7 +52,7 @@ func (reunion) play(h *home) {
 	}
 
 	h.awaitMembers()
-	h.spreadDeferred()
+	h.applyDeferred()
 
 	// A model that returns after its deletion needs a moment to do so.
 	time.Sleep(time.Second)
@@ -81,16 +80,12 @@ func (l listing) play(h *home) {
 	}
 
 	listed := h.list(entry.endpoint(l.port), "list")
-	for _, name := range slices.Concat(registryNames, ownNames) {
-		isHere := entry.replica(name).exists()
-		mustBeListed := isHere || h.holders(entry, name) != nil
-		isAnywhere := h.anyReplica(name, func(_ *machine, r *replica) bool { return r.exists() })
-
+	for _, name := range allNames {
 		isListed := slices.Contains(listed, h.fullName(name))
-		if mustBeListed && !isListed && !h.excused(unknownWithoutQuorum, !isHere && h.isDeferred(name)) {
+		if !isListed && h.canUse(sender{entry, l.port}, name) {
 			h.broke(notListed, "%s lists %q, want %s among them", entry, listed, name)
 		}
-		if isListed && !isAnywhere && !h.excusedByQuorum(entry, name) {
+		if isListed && h.viewOf(entry, name).allHolders() == nil {
 			h.broke(stillListed, "%s lists %s, which no machine should have", entry, name)
 		}
 	}
@@ -111,54 +106,66 @@ func (h *home) list(p *process, verb string) (names []string) {
 	return names
 }
 
-// directCommand is a pull or a create that goes to a machine's Ollama, past its node.
+// directCommand is a pull, a create or an rm that goes to a machine's Ollama, past its node.
 type directCommand struct{ command }
 
 func (d directCommand) play(h *home) {
 	m := h.machine(d.at)
-	r := m.replica(d.name)
-	lacksBase := d.base != "" && m.replica(d.base).digest == ""
-	if m.engine == nil || m.isOff || lacksBase || h.isDeferred(d.name) {
+	had := m.replica(d.name).digest
+	base := m.replica(d.base).digest
+	if m.engine == nil || m.isOff || d.base != "" && base == "" {
+		h.logf("   left out")
 		return
 	}
 
-	_, want := h.playAlone(d.command, r.digest, m.replica(d.base).digest)
+	// A node cannot see a command that changes nothing.
+	_, want := h.playAlone(d.command, had, base)
+	if want == had {
+		h.logf("   left out")
+		return
+	}
+
+	h.allowShortening(sender{m, enginePort}, d.name)
 	ended := typeOllama(h.t.Context(), m.engine, h.arguments(d.command, h.fullName(d.name), m.engine)...)
 	if got := h.modelsOf(m)[d.name]; got != want {
 		h.broke(otherModel, "%s is %s, want %s; the command ended with %s", d.name, h.label(d.name, got), h.label(d.name, want), ended)
 	}
+	if want == "" {
+		m.remove(d.name)
+		return
+	}
 
-	// A node cannot see a command that changes nothing.
-	if want != r.digest {
-		creator := h.creatorAfter(d.command)
-		*r = replica{digest: want, origin: machinesOwn, isAsked: true, creator: creator, allowed: []string{want}, missed: r.missed}
-		h.waiveReplication(contestedName, d.name)
+	m.put(d.name, want)
+	if v := h.viewOf(m, d.name); had != "" && v.digest != "" && v.source == m {
+		h.propose(change{entry: m, speaker: m, name: d.name, digest: want})
 	}
 }
 
-// clusterPull is `ollamamax pull` of a model that no machine has.
+// clusterPull is `ollamamax pull`, with a quorum.
 type clusterPull struct{ at, name string }
 
 func (p clusterPull) String() string { return p.at + ": ollamamax pull " + p.name }
 
 func (p clusterPull) play(h *home) {
-	if h.anyReplica(p.name, func(m *machine, r *replica) bool { return r.digest != "" || m.isMissing() }) {
+	entry := h.machine(p.at)
+	if !h.hasQuorum(entry) || h.registry.current(p.name) == "" {
 		h.logf("   left out")
 		return
 	}
 
-	entry := h.machine(p.at).node
-	ended := typeCommand(h.t.Context(), entry.process, nodeProgram(), "pull", h.fullName(p.name), "--insecure", "--api", entry.url)
-	h.logf("   node:  %s", ended)
+	defer h.excuseIfOpen(p.name)()
+	v := h.viewOf(entry, p.name)
+	ended := h.typeOllamaMax(entry, "pull", h.fullName(p.name), "--insecure")
+	if mustFail := h.refusesPull(entry, p.name, true); ended.succeeded() == mustFail {
+		h.broke(otherEnding, "got %s, want an error: %t", ended, mustFail)
+	}
 	if !ended.succeeded() {
-		h.broke(otherEnding, "got %s, want status 0", ended)
+		h.checkAdvice(ended, v.owners(), "update")
+		return
 	}
 
-	for _, m := range h.machines {
-		m.replica(p.name).staysAway = false
-	}
-	h.placed[p.name] = true
-	h.spread(change{name: p.name, digest: h.registry.current(p.name)})
+	h.allowNewVersion(p.name)
+	h.judgeClusterPull(v, p.name, h.registry.current(p.name), ended)
 }
 
 // update is `ollamamax update` without --yes.
@@ -183,51 +190,30 @@ func (u update) play(h *home) {
 		defer entry.fillDisk()()
 	}
 
-	ended := typeCommand(h.t.Context(), entry.node.process, nodeProgram(), "update", "--insecure", "--api", entry.node.url)
-	h.logf("   node:  %s", ended)
-
+	ended := h.typeOllamaMax(entry, "update", "--insecure")
 	for _, name := range registryNames {
-		h.expectUpdate(name)
+		h.allowNewVersion(name)
+		h.noteUpdate(h.viewOf(entry, name), name)
 	}
 
 	// Without --yes, the command fails if it would have to replace somebody's work.
 	meetsWork := slices.ContainsFunc(registryNames, func(name string) bool {
-		return h.anyReplica(name, func(_ *machine, r *replica) bool { return h.registry.isCreated(name, r.digest) })
+		return h.viewOf(entry, name).holders(func(_ *machine, r replica) bool { return h.registry.isCreated(name, r.digest) }) != nil
 	})
 	if !ended.succeeded() && !(meetsWork && ended.mentions("need a confirmation")) {
 		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
 	}
 }
 
-// expectUpdate notes what an update does to a model.
-func (h *home) expectUpdate(name string) {
+// noteUpdate notes what an update does to a model. It replaces no created version, and has none replicated that was not before.
+func (h *home) noteUpdate(v view, name string) {
 	current := h.registry.current(name)
-	isOutdated := func(_ *machine, r *replica) bool { return r.digest != "" && r.digest != current }
-	if !h.anyReplica(name, isOutdated) && !h.isDeferred(name) {
-		return
-	}
+	outdated := v.holders(func(_ *machine, r replica) bool { return r.digest != current && !h.registry.isCreated(name, r.digest) })
 
-	isWork := func(_ *machine, r *replica) bool { return h.registry.isCreated(name, r.digest) }
-	isAtHand := func(m *machine, r *replica) bool {
-		return isOutdated(m, r) && r.origin == throughCluster && h.hasQuorum(m)
+	switch {
+	case v.digest == "":
+		h.replaceOriginals(v, name, current, outdated)
+	case outdated != nil && !h.registry.isCreated(name, v.digest):
+		h.override(v, name, current, outdated)
 	}
-
-	// An update has no entry node whose replica it treats differently.
-	c := change{entry: &machine{isOff: true}, name: name, digest: current}
-	c.makeOptional(createdNamesake, h.anyReplica(name, isWork))
-	c.makeOptional(conflictingChanges, h.isDeferred(name))
-	c.makeOptional(nothingToUpdate, !h.anyReplica(name, isAtHand))
-
-	// The registry still serves all blobs of its old versions, so an update may replace a machine's own copy of one.
-	for _, m := range h.engines() {
-		if r := m.replica(name); r.origin == machinesOwn && !isWork(m, r) {
-			r.mayFollow(current)
-		}
-	}
-
-	for _, m := range h.machines {
-		m.replica(name).missed = !h.hasQuorum(m)
-	}
-	delete(h.replicated, name)
-	h.spread(c)
 }

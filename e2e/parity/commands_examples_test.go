@@ -16,6 +16,13 @@ func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
 		"two machines ask":    {pull(pc, "tiny"), pull(nas, "tiny"), rm(pc, takenPort, "tiny"), rm(nas, takenPort, "tiny")},
 		"a created original":  {create, rm(nas, takenPort, "mine"), rm(laptop, clusterPort, "mine"), rm(pc, takenPort, "mine")},
 		"an updated original": {release{earlier}, update{at: nas}, rm(nas, clusterPort, earlier), rm(pc, takenPort, earlier)},
+		"changes directly in Ollama": {
+			create,
+			directCommand{command{at: pc, port: enginePort, verb: "create", name: "mine", base: earlier, system: "y"}},
+			directCommand{rm(pc, enginePort, "mine")},
+			clusterDeletion{laptop, "mine"},
+			deletionEverywhere{laptop, "mine"},
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
@@ -48,30 +55,26 @@ func TestExamplesOfCommandsThatSpareAModel(t *testing.T) {
 	atName := func(at, verb, name string) command {
 		return command{at: at, port: takenPort, guest: anybody, verb: verb, name: name}
 	}
-	withID := func(c command) command {
-		c.byID = true
-		return c
-	}
 
 	for name, actions := range map[string][]homeAction{
 		"an rm through connect": {by(ann, pc, "rm", tuned), by(ann, nas, "rm", tuned)},
-		"an rm by ID":           {withID(by(ann, pc, "rm", tuned)), by(ann, pc, "pull", "tiny"), withID(by(ann, nas, "rm", "tiny"))},
 		"commands at ollamamax.local": {
 			atName(pc, "rm", tuned), from(tuned, "x", atName(pc, "create", "mine")), from(tuned, "y", atName(pc, "create", "mine")),
-			withID(atName(pc, "rm", "mine")), atName(pc, "pull", tuned),
+			atName(pc, "rm", "mine"), atName(pc, "pull", tuned),
 		},
 		"a create through connect": {
 			from(tuned, "x", by(ann, pc, "create", tuned)), by(ann, pc, "pull", "tiny"), from("tiny", "", by(ann, pc, "cp", tuned)),
 		},
-		"pulls through connect": {
-			by(ann, pc, "pull", tuned), from(tuned, "x", onPort(pc, "create", tuned)), by(ann, nas, "rm", tuned), by(ann, pc, "pull", tuned),
-			release{tuned},
-			by(ann, pc, "pull", tuned),
-			update{at: nas},
+		"a pull through connect over an edited model": {by(ann, pc, "pull", tuned), by(ann, nas, "pull", tuned), clusterPull{nas, tuned}},
+		"pulls of a new version": {
+			onPort(pc, "pull", "tiny"), release{"tiny"}, onPort(nas, "pull", "tiny"), atName(nas, "pull", "tiny"), by(ann, nas, "pull", "tiny"),
+			removal{nas, "tiny", pc},
 		},
 		"two keys": {
-			from(tuned, "x", by(ann, pc, "create", "mine")), from(tuned, "y", by(bob, pc, "create", "mine")),
-			from(tuned, "z", by(ann, pc, "create", "mine")), by(bob, pc, "rm", "mine"), by(bob, pc, "rm", "mine"), by(ann, nas, "rm", "mine"),
+			from(tuned, "x", by(ann, pc, "create", "mine")), from(tuned, "y", by(bob, pc, "create", "mine")), by(ann, nas, "rm", "mine"),
+		},
+		"a replica in use": {
+			onPort(pc, "pull", "tiny"), departure{pc, travels}, onPort(nas, "run", "tiny"), onPort(pc, "rm", "tiny"), reunion{},
 		},
 		"a create on port 11434": {
 			onPort(nas, "pull", "tiny"), from("tiny", "x", onPort(pc, "create", "tiny")),

@@ -27,15 +27,12 @@ type home struct {
 	alone    *reference
 	keys     map[string]string // the API key of each guest
 
-	replicated  map[string]string // the digest of each name that must have the desired replicas
-	placed      map[string]bool   // the names that `ollamamax pull` has placed
-	atDeparture holdings          // when the last machine left
-	expiries    []expiry          // that the current step demands
-	deferred    []*change         // that wait for a quorum
-	afterRest   []func()          // checks and cleanups that the current step has left for the time of rest
+	agreed    map[string]agreement // by name
+	isOpen    map[string]bool      // the names to which conflictingChanges applies
+	expiries  []expiry             // that the current step demands
+	afterRest []func()             // checks and cleanups that the current step has left for the time of rest
 
 	excuses
-	waived map[*replica]waiver
 
 	findings []finding
 	history  []string
@@ -44,7 +41,7 @@ type home struct {
 
 func beginHome(t *testing.T, s homeSetup) *home {
 	h := &home{
-		t: t, setup: s, began: time.Now(), replicated: map[string]string{}, placed: map[string]bool{}, waived: map[*replica]waiver{},
+		t: t, setup: s, began: time.Now(), agreed: map[string]agreement{}, isOpen: map[string]bool{},
 		links: &links{latency: s.latency, open: map[net.Conn]bool{}}, registry: newRegistry(t), alone: newReference(t),
 	}
 	for _, model := range registryNames {
@@ -68,6 +65,7 @@ func beginHome(t *testing.T, s homeSetup) *home {
 	if s.hasGuests {
 		h.inviteGuests()
 	}
+	h.noteReplicas(h.look())
 	h.awaitModelLists()
 	return h
 }
@@ -75,6 +73,13 @@ func beginHome(t *testing.T, s homeSetup) *home {
 func (m *machine) boot(args ...string) {
 	m.node.start("/healthz", m.node.env, slices.Concat(m.node.command, args)...)
 	m.isOff = false
+}
+
+// typeOllamaMax runs one of the node's own commands as its owner.
+func (h *home) typeOllamaMax(m *machine, args ...string) ending {
+	ended := typeCommand(h.t.Context(), m.node.process, nodeProgram(), append(args, "--api", m.node.url)...)
+	h.logf("   node:  %s", ended)
+	return ended
 }
 
 func (h *home) broke(rule, format string, args ...any) {

@@ -25,7 +25,10 @@ func (k keepAliveRequest) String() string {
 
 func (k keepAliveRequest) play(h *home) {
 	c := sender{h.machine(k.at), k.port}
-	if !h.canUse(c, k.name) {
+
+	// A node cannot notice a direct use of a model that is loaded already.
+	isUnseen := k.port == enginePort && c.entry.runners[h.weightsOn(c.entry, k.name)] != nil && c.entry.replica(k.name).isManaged()
+	if !h.canUse(c, k.name) || isUnseen {
 		h.logf("   left out")
 		return
 	}
@@ -45,9 +48,13 @@ func (k keepAliveRequest) play(h *home) {
 	}
 	h.logf("   served by %s", server)
 
-	pulled := c.entry.replica(k.name)
-	if served := server.replica(k.name).digest; pulled.outlivedCreation && k.port == takenPort && served != pulled.digest {
-		h.broke(otherVersion, "%s has served %s, want %s", server, h.label(k.name, served), h.label(k.name, pulled.digest))
+	here := c.entry.replica(k.name)
+	if served := server.replica(k.name).digest; here.isOriginal && served != here.digest {
+		h.broke(otherVersion, "%s has served %s, want %s", server, h.label(k.name, served), h.label(k.name, here.digest))
+	}
+	here.isUsed = here.isUsed || server == c.entry
+	if k.port == enginePort {
+		time.Sleep(listTime) // for the node to notice
 	}
 
 	// A shorter keep-alive reaches the machine's own Ollama, whichever node responds.
@@ -81,8 +88,12 @@ type portUse struct {
 
 // canUse reports whether a client surely finds a model.
 func (h *home) canUse(c sender, name string) bool {
-	isElsewhere := c.port != enginePort && h.holders(c.entry, name) != nil && !h.isDeferred(name)
-	return !c.entry.isOff && (c.entry.replica(name).exists() || isElsewhere)
+	v := h.viewOf(c.entry, name)
+	servers := v.holders(func(m *machine, r replica) bool {
+		return c.entry.reaches(m) && (r.digest == v.named() || r.isManaged())
+	})
+	isElsewhere := c.port != enginePort && servers != nil && !h.isDeferred(name)
+	return !c.entry.isOff && (c.entry.replica(name).digest != "" || isElsewhere)
 }
 
 // stopping is `ollama ps`, and then `ollama stop`. Without a name, it stops all that is shown, as before a game.
@@ -161,7 +172,7 @@ func (h *home) stop(c sender, name string) {
 	h.logf("   node:  %s", ended)
 
 	// Ollama alone succeeds for each model that it has, loaded or not.
-	mustSucceed := c.entry.replica(name).exists()
+	mustSucceed := c.entry.replica(name).digest != ""
 	isSure := mustSucceed
 	for _, m := range h.engines() {
 		weights := h.weightsOn(m, name)

@@ -33,13 +33,13 @@ type machine struct {
 	disk     string   // has Ollama's models and the node's data directory
 	diskView string   // the same folder, as the test sees it
 
-	isOff, isAway   bool
-	replicas        map[string]*replica    // by name
-	landedElsewhere map[string]bool        // names that a user asked for here, and that went to another node
-	tidied          map[string]bool        // names that were deleted on its port 11434, of which it need not take a replica
-	kept            map[string]string      // the digests of the originals that pulls have kept, by their whole names
-	runners         map[string]*usedRunner // by the digest of their weights
-	portUses        []portUse              // what the clients of its port 11434 have used
+	isOff, isAway bool
+	replicas      map[string]*replica    // by name
+	originals     map[string]original    // by name
+	views         map[string]view        // by name
+	deferred      map[string]change      // that wait for a quorum, by name
+	runners       map[string]*usedRunner // by the digest of their weights
+	portUses      []portUse              // what the clients of its port 11434 have used
 }
 
 func (m *machine) String() string { return m.name }
@@ -67,8 +67,8 @@ func serveOllama(p *process, disk string, wrapper ...string) {
 // newMachine starts a machine's Ollama, and prepares its node.
 func (h *home) newMachine(name string) *machine {
 	m := &machine{
-		name: name, disk: h.t.TempDir(), replicas: map[string]*replica{}, kept: map[string]string{},
-		landedElsewhere: map[string]bool{}, tidied: map[string]bool{}, runners: map[string]*usedRunner{},
+		name: name, disk: h.t.TempDir(), replicas: map[string]*replica{}, originals: map[string]original{},
+		views: map[string]view{}, deferred: map[string]change{}, runners: map[string]*usedRunner{},
 	}
 	m.diskView = m.disk
 	writeIdentity(h.t, filepath.Join(m.disk, "data"), h.setup.seed, name)
@@ -117,7 +117,7 @@ func (h *home) startEngine(m *machine) {
 	for _, e := range h.setup.earlier {
 		if e.machine == m.name {
 			e.writeTo(h.t, filepath.Join(m.disk, "models"), h.fullName(e.name))
-			*m.replica(e.name) = replica{digest: e.digest(), origin: machinesOwn, isAsked: true, creator: m, allowed: []string{e.digest()}}
+			m.put(e.name, e.digest())
 		}
 	}
 
@@ -149,6 +149,15 @@ func (m *machine) fillDisk() (free func()) {
 func (m *machine) hasWeights(weights blob) bool {
 	_, err := os.Stat(filepath.Join(m.diskView, "models", "blobs", weights.file()))
 	return err == nil && weights.Size > 0
+}
+
+// prompts returns how many of this test's prompts the machine's Ollama has served.
+func (m *machine) prompts() int {
+	if m.engine == nil {
+		return 0
+	}
+	records, _ := os.ReadFile(filepath.Join(m.engine.folder, "records")) // serveOllama has written it
+	return strings.Count(string(records), "Hello")
 }
 
 // filesOf returns the machine's files with any part of a blob, in Ollama's folder and in the node's.

@@ -186,7 +186,7 @@ func (r *registry) ServeHTTP(w http.ResponseWriter, req *http.Request) {
 	}
 
 	parts := strings.Split(req.URL.Path, "/")
-	if len(parts) != 6 || r.versionsOf(parts[3]) == nil || strings.HasPrefix(parts[5], "latest-original") {
+	if len(parts) != 6 || r.versionsOf(parts[3]) == nil {
 		http.Error(w, `{"errors":[{"code":"MANIFEST_UNKNOWN"}]}`, http.StatusNotFound)
 		return
 	}

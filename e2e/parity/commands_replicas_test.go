@@ -1,322 +1,337 @@
 package parity
 
 import (
+	"cmp"
+	"maps"
 	"slices"
-
-	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
+	"time"
 )
 
-// origin says whether commands through other nodes reach a replica.
-type origin int
+// This file is the rule of who may change a model. A command speaks for a machine, or for the cluster, which is the machine nil.
 
-const (
-	throughCluster origin = iota
-	machinesOwn
-	undecided // the rules allow both, as after two changes that conflict
-)
-
-// replica is what the rules say of one name on one machine. The digest "" stands for no model.
+// replica is one name on one machine. The digest "" stands for no model.
 type replica struct {
-	digest     string // at the last rest
-	origin     origin
-	isAsked    bool // a user asked for it on this machine
-	isAuthored bool // it was created through this machine's node
-	isDeleted  bool // a deletion must reach it when its machine is back
-	isSpared   bool // it must survive the last deletion, because somebody else wants the model
-	staysAway  bool // it was deleted on port 11434, and the cluster still has the model
+	digest     string
+	since      time.Time
+	isOriginal bool   // otherwise the cluster manages it
+	isUsed     bool   // by its own machine's clients
+	updatesTo  string // an update or an operator's pull replaces this original, as soon as its machine has a quorum
 
-	// creator is set for an original. It is the machine itself, or the entry node of a create that has landed here.
-	creator *machine
-	guest   string // whose API key has created it, if any
-
-	outlivedCreation bool // it is a pulled model, and the last change of its name was a create or cp on another machine's port 11434
-
-	hadNamesake bool // see attempt.hasCreatedNamesake; it held when the replica was deleted
-
-	allowed []string // the digests that it may have at rest, once its node has a quorum
-	begun   []string // allowed at the last rest with a quorum; such a change may have been on its way when the machine left
-	missed  bool     // a command for its name was typed at another machine while this one had no quorum
+	wasDeleted bool // on this machine only
+	mayReturn  bool // somebody has asked the cluster for the name since
 }
 
 func (m *machine) replica(name string) *replica {
 	if m.replicas[name] == nil {
-		m.replicas[name] = &replica{allowed: []string{""}}
+		m.replicas[name] = &replica{}
 	}
 	return m.replicas[name]
 }
 
-func (r *replica) exists() bool { return r.digest != "" && !r.isDeleted }
+func (r replica) isManaged() bool { return r.digest != "" && !r.isOriginal }
 
-// mustFollow demands a digest. Placement may still remove a replica that nobody asked for.
-func (r *replica) mustFollow(digest string) {
-	r.allowed = []string{digest}
-	if !r.isAsked {
-		r.allowed = append(r.allowed, "")
+// agreement is the cluster's version of a name, which the managed replicas follow. Without a digest, the cluster has none.
+type agreement struct {
+	digest  string
+	source  *machine // whose commands change it; without a digest, whose `ollama rm` has deleted it
+	stays   bool     // it outlives an `ollama rm` at its source
+	changes int      // of the digest
+
+	lackedRoom bool // see unreplicatedWithoutRoom
+}
+
+// view is what a node knows about a name. Of a machine out of reach, that is what it had when they parted.
+type view struct {
+	agreement
+	replicas map[*machine]replica
+}
+
+// viewOf lets a node learn what it can about a name.
+func (h *home) viewOf(m *machine, name string) view {
+	v := view{m.views[name].agreement, map[*machine]replica{}}
+	maps.Copy(v.replicas, m.views[name].replicas)
+	if h.hasQuorum(m) {
+		v.agreement = h.agreed[name]
 	}
-}
-
-func (r *replica) mayFollow(digest string) {
-	r.allowed = append(r.allowed, digest)
-	if r.exists() && r.digest != digest {
-		r.origin = undecided
+	for _, other := range h.machinesWith(m.reaches) {
+		v.replicas[other] = *other.replica(name)
 	}
+
+	waiting, isWaiting := m.deferred[name]
+	isDeleted := v.digest == "" || isWaiting && waiting.digest == ""
+	maps.DeleteFunc(v.replicas, func(_ *machine, r replica) bool { return r.digest == "" || isDeleted && r.isManaged() })
+	m.views[name] = v
+	return v
 }
 
-// change is a command's result for a name. The digest "" is a deletion.
-type change struct {
-	entry        *machine
-	name, digest string
-	port         port
-	guest        string // who has sent it through connect, if anybody
-	wasAsked     bool   // the entry node of a deletion had asked for the model
-	isCreation   bool
-	mayReturn    bool // see noOtherHolder
-	isOptional   bool // the rules allow it to reach other machines, and do not demand it
-	isOverruled  bool // it was deferred, and the model was then changed with a quorum
-
-	optionalBy *exemption.Exemption // nil if a rule itself makes it optional
-}
-
-// makeOptional lets other machines ignore the change if a condition holds. The first reason for that is the one that counts.
-func (c *change) makeOptional(e *exemption.Exemption, condition bool) {
-	if condition && !c.isOptional {
-		c.isOptional = true
-		c.optionalBy = e
-	}
-}
-
-// waiver is a digest that a replica would have to follow without an exemption.
-type waiver struct {
-	exemption   *exemption.Exemption
-	digest      string
-	isForbidden bool // on the contrary, it may follow only with the exemption
-}
-
-// waive allows a replica to follow a change if that is optional for it, and reports whether it is.
-func (h *home) waive(m *machine, c change) bool {
-	r := m.replica(c.name)
-	c.makeOptional(unclearOrigin, r.origin == undecided)
-	c.makeOptional(conflictingChanges, h.hasDeferred(m, c.name))
-	if c.isOptional {
-		r.mayFollow(c.digest)
-		h.waived[r] = waiver{exemption: c.optionalBy, digest: c.digest}
-	}
-	return c.isOptional
-}
-
-// settleWaiver notes whether a replica that is at rest with a quorum has needed its waiver.
-func (h *home) settleWaiver(r *replica) {
-	if w := h.waived[r]; w.exemption != nil {
-		hasFollowed := r.digest == w.digest
-		h.excused(w.exemption, r.digest != "" && hasFollowed == w.isForbidden)
-	}
-	delete(h.waived, r)
-}
-
-// record notes a change that has taken effect on its entry node, and works out what the other machines may have from now on.
-func (h *home) record(c change) {
-	delete(h.replicated, c.name)
-	for _, m := range h.machines {
-		m.replica(c.name).isSpared = false
-		m.replica(c.name).outlivedCreation = false
-		if m != c.entry && !h.hasQuorum(m) {
-			m.replica(c.name).missed = true
+// holders returns the machines with a replica for which a condition holds, the oldest replica first.
+func (v view) holders(holds func(*machine, replica) bool) (machines []*machine) {
+	for m, r := range v.replicas {
+		if holds(m, r) {
+			machines = append(machines, m)
 		}
 	}
+	slices.SortFunc(machines, func(a, b *machine) int { return v.replicas[a].since.Compare(v.replicas[b].since) })
+	return machines
+}
 
-	if !h.hasQuorum(c.entry) {
-		h.deferred = append(h.deferred, &c)
+func (v view) allHolders() []*machine { return v.holders(func(*machine, replica) bool { return true }) }
+
+// named returns the version that has the name: the agreed one, or else the oldest.
+func (v view) named() string {
+	if all := v.allHolders(); v.digest == "" && all != nil {
+		return v.replicas[all[0]].digest
+	}
+	return v.digest
+}
+
+// ownerOf returns the machine whose commands may change a machine's replica.
+func (v view) ownerOf(m *machine) *machine {
+	if v.replicas[m].isOriginal {
+		return m
+	}
+	return v.source
+}
+
+// owners returns the machines that a deletion or a create for the cluster would override.
+func (v view) owners() (owners []*machine) {
+	for _, m := range v.allHolders() {
+		if owner := v.ownerOf(m); owner != nil {
+			owners = append(owners, owner)
+		}
+	}
+	return owners
+}
+
+// mayChange reports whether a pull or create may change the agreed version: if it speaks for the source, or no other copy is in the way.
+func (v view) mayChange(c change) bool {
+	inTheWay := v.holders(func(m *machine, r replica) bool {
+		hasName := v.digest == "" || r.digest == v.digest
+		return m != c.entry && r.digest != c.digest && (r.isManaged() || hasName)
+	})
+	return inTheWay == nil || v.digest != "" && v.source == c.speaker
+}
+
+// takesReplicas reports whether `ollama rm` on a machine also deletes the managed replicas.
+func (v view) takesReplicas(entry *machine) bool {
+	wanting := v.holders(func(m *machine, r replica) bool {
+		return m != entry && (r.isOriginal && r.digest == v.digest || r.isManaged() && r.isUsed)
+	})
+	isSource := v.digest != "" && v.source == entry
+	return isSource && !v.stays && wanting == nil
+}
+
+// change is what a command means for the agreement. The digest "" is the `ollama rm` of a source.
+type change struct {
+	entry, speaker *machine
+	name, digest   string
+	adopts         bool // the entry node's new replica is a managed one, once the cluster has agreed on it
+	seen           int  // agreement.changes, as the entry node knew it
+}
+
+// put notes that a user has put a model on a machine.
+func (m *machine) put(name, digest string) {
+	*m.replica(name) = replica{digest: digest, since: time.Now(), isOriginal: true}
+	m.originals[name] = original{digest: digest}
+}
+
+// remove notes that a user has deleted a machine's replica.
+func (m *machine) remove(name string) {
+	*m.replica(name) = replica{wasDeleted: true}
+	delete(m.originals, name)
+}
+
+// propose applies a change now, or when its entry node has a quorum again.
+func (h *home) propose(c change) {
+	c.seen = h.viewOf(c.entry, c.name).changes
+	if h.hasQuorum(c.entry) {
+		h.apply(c)
+	} else {
+		c.entry.deferred[c.name] = c
+	}
+}
+
+// apply changes the agreement if the rule allows that. Otherwise the change stays on its entry node.
+func (h *home) apply(c change) {
+	v := h.viewOf(c.entry, c.name)
+	isCurrent := v.changes == c.seen
+
+	switch {
+	case c.digest == "" && isCurrent && !v.stays:
+		h.agree(c.name, "", c.speaker)
+	case c.digest != "" && isCurrent && v.mayChange(c):
+		h.agree(c.name, c.digest, c.speaker)
+	}
+
+	if c.speaker == nil && h.agreed[c.name].digest == c.digest {
+		h.keep(c.name)
+		c.entry.replica(c.name).isOriginal = !c.adopts
+	}
+}
+
+// agree gives a name another version and its source, or deletes the managed replicas. The same version takes a model from nobody.
+func (h *home) agree(name, digest string, source *machine) {
+	old := h.agreed[name]
+	if digest != "" && digest == old.digest {
 		return
 	}
 
-	for _, earlier := range h.deferred {
-		if earlier.name == c.name && !c.isOptional {
-			earlier.isOverruled = true
+	h.agreed[name] = agreement{digest: digest, source: source, stays: old.stays && digest != "", changes: old.changes + 1}
+	for _, m := range h.machines {
+		r := m.replica(name)
+		r.updatesTo = ""
+		r.wasDeleted = r.wasDeleted && old.digest != ""
+	}
+}
+
+// keep lets a model outlive an `ollama rm` at its source.
+func (h *home) keep(name string) {
+	agreed := h.agreed[name]
+	agreed.stays = agreed.digest != ""
+	h.agreed[name] = agreed
+}
+
+// override replaces the managed replicas and the originals of some machines, as an update or an operator's pull does. A source stays one.
+func (h *home) override(v view, name, digest string, machines []*machine) {
+	if v.digest == "" {
+		v.source = nil
+	}
+	h.agree(name, digest, v.source)
+	h.replaceOriginals(v, name, digest, machines)
+}
+
+// replaceOriginals gives machines another version, unless their users have changed the model out of the cluster's sight.
+func (h *home) replaceOriginals(v view, name, digest string, machines []*machine) {
+	for _, m := range machines {
+		if r := m.replica(name); r.isOriginal && r.since.Equal(v.replicas[m].since) {
+			r.updatesTo = digest
 		}
 	}
-	h.spread(c)
+}
+
+// allowReturn lets a name come back to the machines that have deleted it.
+func (h *home) allowReturn(name string) {
+	for _, m := range h.machines {
+		m.replica(name).mayReturn = true
+	}
+}
+
+// applyDeferred applies the changes that have waited for the quorum, when all machines are together again.
+func (h *home) applyDeferred() {
+	var waiting []change
+	for _, m := range h.machines {
+		for name, c := range m.deferred {
+			if m.replica(name).digest == c.digest {
+				waiting = append(waiting, c)
+			}
+		}
+		clear(m.deferred)
+	}
+
+	for _, c := range waiting {
+		hasRival := slices.ContainsFunc(waiting, func(other change) bool { return other.name == c.name && other.entry != c.entry })
+		h.isOpen[c.name] = h.isOpen[c.name] || hasRival
+		h.apply(c)
+	}
 }
 
 func (h *home) isDeferred(name string) bool {
-	return slices.ContainsFunc(h.deferred, func(c *change) bool { return c.name == name })
+	return slices.ContainsFunc(h.machines, func(m *machine) bool { return m.deferred[name].entry != nil })
 }
 
-func (h *home) hasDeferred(m *machine, name string) bool {
-	return slices.ContainsFunc(h.deferred, func(c *change) bool { return c.entry == m && c.name == name })
-}
-
-// spread applies a change to the other machines, also to those that follow later.
-func (h *home) spread(c change) {
-	if c.digest == "" {
-		h.spreadDeletion(c)
+// inherit makes originals of the replicas that outlive a deletion.
+func (h *home) inherit(name string) {
+	agreed := h.agreed[name]
+	if agreed.source == nil {
 		return
 	}
 
-	others := slices.DeleteFunc(h.engines(), func(m *machine) bool { return m == c.entry })
-	isContested := slices.ContainsFunc(others, func(m *machine) bool { return h.resists(m.replica(c.name), c) })
-	h.expectReplication(c, isContested)
+	// The source could not know of these uses.
+	if agreed.digest == "" {
+		for _, m := range h.machinesWith(h.hasQuorum) {
+			r := m.replica(name)
+			r.isOriginal = r.isOriginal || r.isUsed
+		}
+		return
+	}
 
-	for _, m := range others {
-		r := m.replica(c.name)
-		hasDeferredChange := h.hasDeferred(m, c.name)
-		replacesPull := c.isCreation && r.exists() && !h.registry.isCreated(c.name, r.digest)
-
-		// Its author has replaced such a version while the machine was off.
-		isSuperseded := !slices.Contains(r.allowed, r.digest)
-
-		switch {
-		case r.staysAway && !c.isCreation && c.mayReturn:
-			r.mayFollow(c.digest)
-			h.waived[r] = waiver{exemption: noOtherHolder, digest: c.digest, isForbidden: true}
-		case r.origin == machinesOwn || r.staysAway && !c.isCreation:
-			continue
-		case c.sparesPulled(r):
-			// It may still follow an earlier change that its machine has missed.
-			r.allowed = append(r.allowed, r.digest)
-			r.outlivedCreation = !isSuperseded
-			r.origin = undecided
-		case hasDeferredChange && h.registry.isCreated(c.name, r.digest):
-			r.origin = undecided
-		case h.isProtected(r, c) && isSuperseded:
-			r.mayFollow(c.digest)
-			h.waived[r] = waiver{exemption: supersededCreation, digest: c.digest, isForbidden: true}
-		case h.isProtected(r, c):
-			r.origin = undecided
-		default:
-			forReplica := c
-			forReplica.makeOptional(createdNamesake, replacesPull || c.isCreation && isContested)
-			if !h.waive(m, forReplica) {
-				r.mustFollow(c.digest)
-			}
+	if h.hasQuorum(agreed.source) && agreed.source.replica(name).wasDeleted {
+		if heir := h.heirOf(name); heir != nil {
+			agreed.source = heir
+			h.agreed[name] = agreed
+			heir.replica(name).isOriginal = true
 		}
 	}
 }
 
-// expectReplication demands the desired replicas after a change, or notes at rest which exemption has excused their lack.
-func (h *home) expectReplication(c change, isContested bool) {
-	c.makeOptional(contestedName, isContested)
-	c.makeOptional(conflictingChanges, h.isDeferred(c.name))
-	if !c.isOptional {
-		h.replicated[c.name] = c.digest
-		return
+// heirOf returns the next source of a model: a machine with an original, or else one that uses it, or else one that is online.
+func (h *home) heirOf(name string) *machine {
+	v := h.viewOf(h.machines[0], name)
+	var candidates []*machine
+	for _, isSuited := range []func(*machine, replica) bool{
+		func(_ *machine, r replica) bool { return r.isOriginal },
+		func(_ *machine, r replica) bool { return r.isUsed },
+		func(m *machine, _ replica) bool { return h.hasQuorum(m) },
+		func(*machine, replica) bool { return true },
+	} {
+		candidates = append(candidates, v.holders(func(m *machine, r replica) bool { return r.digest == v.digest && isSuited(m, r) })...)
 	}
-
-	h.excuseReplication(c.optionalBy, c.name, c.digest)
+	return cmp.Or(candidates...)
 }
 
-// waiveReplication takes back the demand for a model's desired replicas, if there is one.
-func (h *home) waiveReplication(e *exemption.Exemption, name string) {
-	if digest, isDemanded := h.replicated[name]; isDemanded {
-		delete(h.replicated, name)
-		h.excuseReplication(e, name, digest)
+// forgetIfGone ends the agreement on a model whose last replica has been deleted.
+func (h *home) forgetIfGone(name string) {
+	v := h.viewOf(h.machines[0], name)
+	left := v.holders(func(_ *machine, r replica) bool { return r.digest == v.digest || r.isManaged() })
+	wasDeleted := h.anyReplica(name, func(m *machine, r *replica) bool { return r.wasDeleted && h.hasQuorum(m) })
+	if v.digest != "" && left == nil && wasDeleted {
+		h.agree(name, "", nil)
 	}
 }
 
-// excuseReplication notes an exemption if a model lacks replicas at the next rest.
-func (h *home) excuseReplication(e *exemption.Exemption, name, digest string) {
-	h.afterRest = append(h.afterRest, func() {
-		got := len(h.machinesWith(func(m *machine) bool { return m.replica(name).digest == digest }))
-		h.excused(e, e != nil && got > 0 && got < h.desiredReplicas(name))
-	})
-}
+// allowed returns the digests that a name may have on a machine at rest.
+func (h *home) allowed(m *machine, name string, seen holdings) []string {
+	r := m.replica(name)
+	agreed := h.agreed[name].digest
+	others := h.machinesWith(func(other *machine) bool { return other != m && seen[other][name] == agreed })
 
-func (h *home) desiredReplicas(name string) int {
-	return min(2, len(slices.DeleteFunc(h.engines(), func(m *machine) bool { return !h.hasQuorum(m) || m.replica(name).staysAway })))
-}
-
-// isProtected reports whether a replica is somebody's work, which a change through another node must not replace.
-func (h *home) isProtected(r *replica, c change) bool {
-	if !r.exists() || c.digest == "" || c.digest == r.digest {
-		return false
-	}
 	switch {
-	case !c.isCreation:
-		return h.registry.isCreated(c.name, r.digest)
-	case c.guest != "":
-		return r.isOriginal() && !r.isCreatedBy(c.guest)
+	case !h.hasQuorum(m):
+		return []string{r.digest}
+	case r.isOriginal:
+		return []string{cmp.Or(r.updatesTo, r.digest)}
+	case r.wasDeleted && !r.mayReturn:
+		return []string{""}
+	case r.digest == "" || len(others) >= 2:
+		return []string{agreed, ""} // placement chooses the machines
 	default:
-		return r.isAuthored || c.sparesPulled(r)
+		return []string{agreed}
 	}
 }
 
-// sparesPulled reports whether a replica is a pulled model that a create or cp on another machine's port 11434 must leave alone.
-func (c change) sparesPulled(r *replica) bool {
-	isPulled := r.exists() && r.isAsked && !r.isAuthored
-	return c.isCreation && c.port == takenPort && isPulled && r.digest != c.digest
+// desiredReplicas returns how many machines must have the agreed version. A replica that a user has deleted is not made up for.
+func (h *home) desiredReplicas(name string) int {
+	takers := h.machinesWith(func(m *machine) bool {
+		r := m.replica(name)
+		isFree := !r.wasDeleted && (!r.isOriginal || r.digest == h.agreed[name].digest)
+		return m.engine != nil && h.hasQuorum(m) && isFree
+	})
+	deleters := h.machinesWith(func(m *machine) bool { return m.replica(name).wasDeleted })
+	return min(2-len(deleters), len(takers))
 }
 
-// resists reports whether a replica may stay as it is despite a change.
-func (h *home) resists(r *replica, c change) bool {
-	return r.exists() && (r.origin != throughCluster || h.isProtected(r, c))
-}
-
-// spreadDeferred applies the changes that have waited for the quorum, when all machines are together again.
-func (h *home) spreadDeferred() {
-	for _, c := range h.deferred {
-		here := c.entry.replica(c.name)
-		hasRival := slices.ContainsFunc(h.deferred, func(other *change) bool { return other != c && other.name == c.name })
-		c.makeOptional(conflictingChanges, hasRival || here.missed)
-	}
-
-	waiting := h.deferred
-	h.deferred = nil
-	for _, c := range waiting {
-		isOpenElsewhere := h.anyReplica(c.name, func(m *machine, r *replica) bool {
-			return m != c.entry && r.exists() && r.origin != throughCluster
-		})
-		c.makeOptional(unclearOrigin, c.digest == "" && isOpenElsewhere)
-
-		if !c.isOverruled {
-			h.spread(*c)
-		}
-		if here := c.entry.replica(c.name); here.exists() && c.isOptional {
-			here.origin = undecided
-		}
-	}
-
-	for _, m := range h.machines {
-		for _, r := range m.replicas {
-			r.missed = false
-		}
+// arrive notes what a machine has at rest.
+func (r *replica) arrive(digest string) {
+	switch {
+	case digest == r.digest:
+		return
+	case digest == "":
+		*r = replica{}
+	default:
+		*r = replica{digest: digest, since: time.Now(), isOriginal: r.isOriginal, isUsed: r.isUsed}
 	}
 }
 
 func (h *home) anyReplica(name string, holds func(*machine, *replica) bool) bool {
 	return slices.ContainsFunc(h.machines, func(m *machine) bool { return holds(m, m.replica(name)) })
-}
-
-// allowedNow returns the digests that a name may have on a machine at rest.
-func (h *home) allowedNow(m *machine, name string) []string {
-	r := m.replica(name)
-	if h.hasQuorum(m) {
-		return slices.DeleteFunc(slices.Clone(r.allowed), func(digest string) bool { return digest == "" && r.isSpared })
-	}
-
-	// A node without a quorum keeps what it has, but may follow a change through a node that it reaches.
-	allowed := append([]string{r.digest}, r.begun...)
-	for _, c := range h.deferred {
-		isNear := c.name == name && c.entry != m && c.entry.reaches(m)
-		if isNear && r.origin != machinesOwn && !h.isProtected(r, *c) && !h.outlives(m, *c) {
-			allowed = append(allowed, c.digest)
-		}
-	}
-	return allowed
-}
-
-// arrive notes what a machine has at rest.
-func (r *replica) arrive(digest string) {
-	if digest == r.digest {
-		return
-	}
-
-	if digest == "" || !r.exists() {
-		*r = replica{allowed: r.allowed, missed: r.missed}
-	}
-	r.digest = digest
-	r.isAuthored = false
-	r.guest = ""
-	r.outlivedCreation = false
-	if !slices.Contains(r.allowed, digest) {
-		r.allowed = append(r.allowed, digest)
-	}
 }

@@ -13,32 +13,26 @@ const loss = "(LOSS) "
 
 // The rules of the commands. doc.go explains them.
 const (
-	otherEnding    = "the command ends as with Ollama alone"
+	originalLost   = loss + "no original changes or goes, except by a command that may reach it"
+	replicaLost    = loss + "replicas stay unless their source or the cluster deletes them"
+	returned       = loss + "no deleted model returns, and none comes unasked"
+	pinShortened   = loss + "a model stays loaded for as long as its users asked"
+	otherEnding    = "the command ends as with Ollama alone, or as the rule says"
 	otherModel     = "the entry node has what Ollama alone would have"
 	heldUp         = "no other node holds up a command"
 	notNamed       = "a model that does not fit here goes to a node that the output names"
-	notReached     = "a change reaches the replicas that came through the cluster"
-	ownTouched     = loss + "a machine's own model stays as it is"
-	workLost       = loss + "nobody's work is replaced without a confirmation"
-	askedRemoved   = loss + "a model stays where a user asked for it"
-	originalLost   = loss + "an original is deleted only on its machine, or by its creator"
-	wantedRemoved  = loss + "replicas stay until the last machine that asked for the model deletes it"
-	failedDeleted  = loss + "an rm that fails has deleted nothing"
-	pinShortened   = loss + "a model stays loaded for as long as its users asked"
+	changeUnnamed  = "a pull for the cluster names each machine whose original it replaces"
+	notFollowed    = "the managed replicas have the agreed version"
 	otherExpiry    = "a stop or a keep-alive takes effect on the models that its port reaches"
 	otherPs        = "ps shows the models that its port reaches"
 	noAdvice       = "a refusal names the machine and the command"
-	pulledReplaced = loss + "a create or cp on port 11434 leaves another machine's pulled model alone"
-	keptLost       = loss + "a pull through connect keeps an original under another tag"
-	keptUnnamed    = "a pull names the tag under which it has kept an original"
-	otherVersion   = "a machine's clients get the model that was pulled there"
-	unasked        = "no model comes to a machine unasked, or returns after its deletion"
+	otherVersion   = "no other version responds for a machine's original"
 	notReplicated  = "replication follows in the background"
 	stillListed    = "a deleted model is gone from the list at once"
 	notListed      = "the list has the models of all nodes within reach"
 	needlessCopy   = "weights are not copied or downloaded without need"
 	leftBehind     = "nothing is left behind"
-	updateQuestion = "an update of what came through the cluster needs no confirmation"
+	updateQuestion = "an update of what the registry has served needs no confirmation"
 )
 
 // quietTime is how long nothing may change before the cluster counts as being at rest. What comes later is found after the next step.
@@ -57,6 +51,10 @@ func (h *home) look() holdings {
 
 // rest waits until the machines have what the rules allow and nothing is being copied, and notes what they have then.
 func (h *home) rest() {
+	for _, name := range allNames {
+		h.inherit(name)
+	}
+
 	var seen holdings
 	var wrong []finding
 	changed := time.Now()
@@ -85,25 +83,26 @@ func (h *home) rest() {
 
 	h.noteRunners()
 	h.logRunners()
-	for m, models := range seen {
-		for _, name := range slices.Concat(registryNames, ownNames) {
-			r := m.replica(name)
-			h.excused(changeWithoutQuorum, wrong == nil && !h.hasQuorum(m) && models[name] != r.digest)
-			if models[name] != r.digest && h.registry.isCreated(name, models[name]) {
-				r.creator = nil // only an update leaves an original what it is
-			}
-			r.arrive(models[name])
-			if h.hasQuorum(m) {
-				r.begun = slices.Clone(r.allowed)
-				h.settleWaiver(r)
-			}
-		}
-	}
+	h.noteOriginals(seen)
+	h.noteReplicas(seen)
 	for _, f := range h.afterRest {
 		f()
 	}
 	h.afterRest = nil
 	h.awaitModelLists()
+}
+
+// noteReplicas notes what the machines have at rest, and lets each node learn of it.
+func (h *home) noteReplicas(seen holdings) {
+	for _, name := range allNames {
+		for _, m := range h.engines() {
+			m.replica(name).arrive(seen[m][name])
+		}
+		h.forgetIfGone(name)
+		for _, m := range h.machines {
+			h.viewOf(m, name)
+		}
+	}
 }
 
 func (f finding) isLoss() bool { return strings.HasPrefix(f.rule, loss) }
@@ -136,67 +135,69 @@ func (h *home) isCopying() bool {
 }
 
 // judge returns the rules that some holdings break, if they stay as they are.
-func (h *home) judge(seen holdings) (wrong []finding) {
-	names := slices.Concat(registryNames, ownNames)
+func (h *home) judge(seen holdings) []finding {
+	wrong := h.judgeOriginals(seen)
 	for _, m := range h.engines() {
 		for name := range seen[m] {
-			if !slices.Contains(names, name) && m.kept[name] == "" {
+			if !slices.Contains(allNames, name) {
 				wrong = append(wrong, finding{leftBehind, fmt.Sprintf("%s has the name %s", m, name)})
-			}
-		}
-
-		wrong = append(wrong, h.judgeKept(m, seen[m])...)
-
-		for _, name := range names {
-			got, want := seen[m][name], h.allowedNow(m, name)
-			keepsLastVersion := got == m.replica(name).digest && h.isOutOfReach(seen, name, want)
-			if !slices.Contains(want, got) && !h.excused(sourceOutOfReach, keepsLastVersion) {
-				detail := fmt.Sprintf("%s on %s is %s, want %s", name, m, h.label(name, got), h.label(name, want...))
-				wrong = append(wrong, finding{h.ruleAgainst(m.replica(name), name, got), detail})
 			}
 		}
 	}
 
-	for name, digest := range h.replicated {
-		want := h.desiredReplicas(name)
-		got := len(h.machinesWith(func(m *machine) bool { return seen[m][name] == digest }))
-		if got < want {
-			wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, got, want)})
+	for _, name := range allNames {
+		isGone := h.agreed[name].digest == "" && !h.anyReplica(name, func(_ *machine, r *replica) bool { return r.digest != "" })
+		if found := h.judgeName(name, seen); found != nil && !h.excused(conflictingChanges, h.isOpen[name] && !isGone) {
+			wrong = append(wrong, found...)
 		}
 	}
 	return wrong
 }
 
-// isOutOfReach reports whether a replica should follow a creation that no running machine has, as after its author has replaced it
-// directly in Ollama.
-func (h *home) isOutOfReach(seen holdings, name string, digests []string) bool {
-	return slices.ContainsFunc(digests, func(digest string) bool {
-		sources := h.machinesWith(func(m *machine) bool { return h.hasQuorum(m) && seen[m][name] == digest })
-		return digest != "" && h.registry.isCreated(name, digest) && len(sources) == 0
-	})
+func (h *home) judgeName(name string, seen holdings) (wrong []finding) {
+	agreed := h.agreed[name]
+	holders := h.machinesWith(func(m *machine) bool { return seen[m][name] == agreed.digest })
+	isOutOfReach := agreed.digest != "" && !slices.ContainsFunc(holders, h.hasQuorum)
+
+	for _, m := range h.engines() {
+		r := m.replica(name)
+		got, want := seen[m][name], h.allowed(m, name, seen)
+		isWaiting := isOutOfReach && r.isManaged() && got == r.digest
+		if !slices.Contains(want, got) && !h.excused(sourceOutOfReach, isWaiting) {
+			detail := fmt.Sprintf("%s on %s is %s, want %s", name, m, h.label(name, got), h.label(name, want...))
+			wrong = append(wrong, finding{ruleAgainst(r, got), detail})
+		}
+	}
+
+	want := h.desiredReplicas(name)
+	lacksReplicas := agreed.digest != "" && !isOutOfReach && len(holders) < want
+	if lacksReplicas && !h.excused(unreplicatedWithoutRoom, agreed.lackedRoom) {
+		wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, len(holders), want)})
+	}
+	return wrong
 }
 
 // ruleAgainst returns the rule that forbids a digest for a replica.
-func (h *home) ruleAgainst(r *replica, name, got string) string {
+func ruleAgainst(r *replica, got string) string {
 	switch {
 	case got == r.digest:
-		return notReached
-	case r.origin == machinesOwn:
-		return ownTouched
-	case !r.exists():
-		return unasked
-	case got == "" && r.creator != nil:
+		return notFollowed
+	case r.digest == "":
+		return returned
+	case r.isOriginal:
 		return originalLost
-	case got == "" && !r.isAsked:
-		return wantedRemoved
-	case got != "" && r.outlivedCreation:
-		return pulledReplaced
-	case h.registry.isCreated(name, r.digest):
-		return workLost
-	case got == "":
-		return askedRemoved
 	default:
-		return unasked
+		return replicaLost
+	}
+}
+
+// excuseIfOpen returns a function that takes back what has been found since, if conflictingChanges applies to a name.
+func (h *home) excuseIfOpen(name string) func() {
+	before := len(h.findings)
+	return func() {
+		if len(h.findings) > before && h.excused(conflictingChanges, h.isOpen[name]) {
+			h.findings = append([]finding(nil), h.findings[:before]...)
+		}
 	}
 }
 

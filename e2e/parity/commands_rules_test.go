@@ -1,28 +1,103 @@
 package parity
 
 import (
-	"net/http"
 	"slices"
 	"strings"
-
-	"github.com/tidwall/gjson"
+	"time"
 )
 
+// speaker returns the machine for which the command speaks, or nil for the cluster.
+func (a *attempt) speaker() *machine {
+	if a.guest != "" {
+		return nil
+	}
+	return a.entry
+}
+
+func (a *attempt) change() change {
+	return change{entry: a.entry, speaker: a.speaker(), name: a.name, digest: a.want}
+}
+
+// inTheWayOfPull returns the machines whose replicas a pull for the cluster would take from their owners, or that are somebody's work.
+func (h *home) inTheWayOfPull(v view, name string) []*machine {
+	return v.holders(func(m *machine, r replica) bool {
+		return r.digest != h.registry.current(name) && (v.ownerOf(m) != nil || h.registry.isCreated(name, r.digest))
+	})
+}
+
+// refusesPull reports whether a pull for the cluster must fail. An operator may replace what the registry still has.
+func (h *home) refusesPull(entry *machine, name string, isOperator bool) bool {
+	v := h.viewOf(entry, name)
+	inTheWay := h.inTheWayOfPull(v, name)
+	meetsWork := slices.ContainsFunc(inTheWay, func(m *machine) bool { return h.registry.isCreated(name, v.replicas[m].digest) })
+	mayOverride := isOperator && !meetsWork && h.hasQuorum(entry)
+	return inTheWay != nil && !mayOverride
+}
+
+// judgeClusterPull checks the output of a pull for the cluster that has succeeded with a quorum, and notes its result.
+func (h *home) judgeClusterPull(v view, name, digest string, ended ending) {
+	replaced := v.holders(func(_ *machine, r replica) bool { return r.isOriginal && r.digest != digest })
+	for _, m := range replaced {
+		if !ended.mentions(m.name) {
+			h.broke(changeUnnamed, "got %s, want %s in the output", ended, m)
+		}
+	}
+
+	h.override(v, name, digest, replaced)
+	h.keep(name)
+	h.allowReturn(name)
+}
+
+// mustBeRefused reports whether a guest's pull or create would override a machine.
+func (a *attempt) mustBeRefused() bool {
+	if a.base != "" {
+		return a.guest != "" && a.before.owners() != nil
+	}
+	return a.guest != "" && a.refusesPull(a.entry, a.name, a.guest != anybody)
+}
+
+// judgeRefusal checks such a command. It changes nothing, so every machine must keep what it has.
+func (a *attempt) judgeRefusal() {
+	switch {
+	case a.ours.succeeded():
+		a.broke(otherEnding, "got %s, want an error, because %s is on %s", a.ours, a.name, a.before.allHolders())
+	case a.base != "":
+		a.checkAdvice(a.ours, a.before.owners(), "another name")
+	case a.hasQuorum(a.entry):
+		a.checkAdvice(a.ours, a.before.owners(), "update")
+	}
+}
+
+// judgeRun checks a run of a model that the entry node knows of. If its nodes are off, it is pulled only if that gives the same version.
+func (a *attempt) judgeRun() {
+	isServed := a.canUse(sender{a.entry, a.port}, a.name)
+	isPulled := !isServed && a.before.named() == a.want && !a.noRoom
+
+	switch {
+	case a.ours.succeeded() && isPulled && !a.isDeferred(a.name):
+		a.judgeSuccess()
+	case a.ours.succeeded() == isServed && !isPulled:
+		if !isServed {
+			a.checkAdvice(a.ours, a.before.allHolders(), "(ollama pull|try again)")
+		}
+	case !a.excused(unknownWithoutQuorum, a.isDeferred(a.name)):
+		a.brokeEnding()
+	case a.has[a.name] != a.here().digest:
+		a.judgeSuccess()
+	}
+}
+
 func (a *attempt) judgeFailure() {
-	if a.theirs.succeeded() && a.absentHolders() == nil && !a.isFailureExcused() {
+	isExcused := func() bool {
+		return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) || a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk())
+	}
+	if a.theirs.succeeded() && !isExcused() {
 		a.brokeEnding()
 	}
 
 	if a.has[a.name] != a.here().digest {
 		a.brokeModel(a.name, a.here().digest)
 	}
-}
-
-func (a *attempt) isFailureExcused() bool {
-	return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) ||
-		a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk()) ||
-		a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum)) ||
-		a.excused(unknownWithoutQuorum, a.verb == "run" && a.isDeferred(a.name) && a.ours.mentions("ollama pull"))
 }
 
 // hasFilledVotersDisk reports whether a pull has failed as with Ollama alone on a full disk, and says so. An Ollama without models does not
@@ -33,160 +108,99 @@ func (a *attempt) hasFilledVotersDisk() bool {
 
 // fitsElsewhere reports whether the cluster surely has another node for the model.
 func (a *attempt) fitsElsewhere() bool {
-	hasOther := slices.ContainsFunc(a.engines(), func(m *machine) bool { return m != a.entry && a.entry.reaches(m) })
-	isContested := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return a.resists(r, a.change()) })
-	return hasOther && a.hasQuorum(a.entry) && !isContested
-}
-
-// wouldReplaceLastCopy reports whether a pull meets a copy of a created model that none of the machines that count has too.
-func (a *attempt) wouldReplaceLastCopy(counts func(*machine) bool) bool {
-	here := a.here()
-	isCopy := a.registry.isCreated(a.name, here.digest) && !here.isAuthored && here.origin != machinesOwn
-	hasTwin := a.anyReplica(a.name, func(m *machine, r *replica) bool { return m != a.entry && r.digest == here.digest && counts(m) })
-	return a.verb == "pull" && isCopy && !(hasTwin && counts(a.entry))
-}
-
-func (a *attempt) change() change {
-	return change{
-		entry: a.entry, name: a.name, digest: a.want, port: a.port, guest: a.guest,
-		isCreation: a.base != "", mayReturn: a.hasNoOtherHolder(),
-	}
-}
-
-// hasNoOtherHolder is the condition of noOtherHolder.
-func (a *attempt) hasNoOtherHolder() bool {
-	isGone := !a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.exists() })
 	hasOther := slices.ContainsFunc(a.engines(), func(m *machine) bool {
 		r := m.replica(a.name)
-		return m != a.entry && a.entry.reaches(m) && !r.staysAway && r.origin == throughCluster
+		canTake := !r.isOriginal && !r.wasDeleted && (a.base == "" || m.replica(a.base).digest != "")
+		return m != a.entry && a.entry.reaches(m) && canTake
 	})
-	return isGone || a.noRoom && !hasOther
+	return hasOther && a.hasQuorum(a.entry) && a.before.mayChange(a.change())
 }
 
-func (a *attempt) judgeSuccessHere() {
-	c := a.change()
-	here := a.here()
-	got := a.has[a.name]
-	a.noteCreation(c)
-
+// judgeSuccess checks a pull, create or cp that has succeeded, and notes its result.
+func (a *attempt) judgeSuccess() {
 	// Where Ollama alone fails, a member's model may stand in for the registry's.
-	if !a.theirs.succeeded() {
-		if got == "" || !a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.digest == got }) {
-			a.brokeEnding()
-			return
-		}
-		c.digest = got
-		c.makeOptional(unchangedOnEntry, true)
+	isFromMember := !a.theirs.succeeded()
+	if isFromMember {
+		a.want = a.before.named()
 	}
-
-	if got != c.digest {
-		a.brokeModel(a.name, c.digest)
+	if isFromMember && (a.want == "" || a.here().isOriginal && a.here().digest != a.want) {
+		a.brokeEnding()
 		return
 	}
 
-	if got == here.digest {
-		a.judgeNoChange(c)
-		return
+	// One byte shows that the registry still has the weights of another machine's version.
+	if a.want == a.here().digest && a.downloaded > len(a.machines) {
+		a.broke(needlessCopy, "the registry sent %d bytes of weights for a model that was up to date, want no download", a.downloaded)
 	}
-	if !here.isAsked && a.wouldReplaceLastCopy(func(*machine) bool { return true }) {
-		a.broke(workLost, "the pull has replaced the last replica of a model that was created through another node")
+	if a.base != "" {
+		a.allowReturn(a.name)
 	}
-
-	a.judgeKeptOriginal()
-
-	// An update leaves an original what it is. Whether a pull over another model of the machine's own makes one is left open.
-	creator := a.creatorAfter(a.command)
-	mayBeOriginal := creator == nil && here.origin != throughCluster
-	*here = replica{digest: got, isAsked: true, isAuthored: c.isCreation, creator: creator, allowed: []string{got}, missed: here.missed}
-	if c.isCreation {
-		here.guest = a.guest
+	if a.guest != "" && a.guest != anybody && a.base == "" {
+		a.allowNewVersion(a.name)
 	}
 
-	// A pull stays on its entry node while the cluster keeps a created model of that name.
-	staysLocal := !c.isCreation && a.anyOtherReplica(func(_ *machine, r *replica) bool { return a.isProtected(r, c) })
-	c.makeOptional(createdNamesake, staysLocal)
-	if c.isOptional || mayBeOriginal {
-		here.origin = undecided
-	}
-	a.record(c)
-}
-
-// noteCreation notes what a create or cp means for the models that users have put on other machines.
-func (a *attempt) noteCreation(c change) {
-	if !c.isCreation {
-		return
-	}
-	a.releaseGuestsOriginals()
-
-	a.afterRest = append(a.afterRest, func() {
-		for _, m := range a.engines() {
-			if r := m.replica(a.name); r.outlivedCreation && !m.isOff {
-				a.checkShown(m)
-			}
-		}
-	})
-}
-
-// checkShown checks that a machine's clients are shown the version that its own Ollama has.
-func (a *attempt) checkShown(m *machine) {
-	systemAt := func(p port) string {
-		shown := call(http.MethodPost, m.endpoint(p).url+"/api/show", encode(object{"model": a.fullName(a.name)}))
-		return gjson.Get(shown.text, "system").Str
-	}
-
-	if got, want := systemAt(takenPort), systemAt(enginePort); got != want {
-		a.broke(otherVersion, "%s shows %s with the system prompt %q, want %q", m, a.name, got, want)
-	}
-}
-
-// creatorAfter returns the creator of a machine's model after a command there has replaced it, or nil if it is no original then.
-func (h *home) creatorAfter(c command) *machine {
-	m := h.machine(c.at)
-	r := m.replica(c.name)
 	switch {
-	case c.base != "":
-		return m
-	case h.registry.isCreated(c.name, r.digest):
-		return nil
+	case a.guest != "" && a.hasQuorum(a.entry):
+		a.judgeClusterPull(a.before, a.name, a.want, a.ours) // a create that overrides nobody has the same result
+		a.checkLanding()
+	case a.noRoom && a.has[a.name] == "":
+		a.judgeSuccessElsewhere()
+	case a.has[a.name] != a.want:
+		a.brokeModel(a.name, a.want)
+	case a.guest != "":
+		a.noteGuestsChange()
 	default:
-		return r.creator
+		a.entry.put(a.name, a.want)
+		if !isFromMember {
+			a.propose(a.change())
+		}
 	}
 }
 
-// judgeNoChange notes a command that has left the entry node's model as it was.
-func (a *attempt) judgeNoChange(c change) {
-	here := a.here()
-	if a.downloaded > 0 {
-		a.broke(needlessCopy, "the registry sent %d bytes of weights for a model that was up to date, want 0", a.downloaded)
-	}
-
-	// The pull of a machine's own model concerns the others only if the cluster has a model of that name.
-	isClusters := a.anyReplica(a.name, func(_ *machine, r *replica) bool { return r.digest != "" && r.origin != machinesOwn })
-	if here.origin == machinesOwn && !c.isCreation && !isClusters {
-		return
-	}
-
-	if c.isCreation && !here.isAuthored {
-		here.origin = undecided
-	}
-	if c.isCreation {
-		here.creator = a.entry
-		here.guest = a.guest
-	}
-
-	// The command counts as asking for the model here, even if a deletion is waiting for this machine.
-	here.isAsked = true
-	here.isDeleted = false
-	here.begun = nil
-	here.allowed = append(slices.DeleteFunc(here.allowed, func(digest string) bool { return digest == "" }), here.digest)
-
-	c.makeOptional(unchangedOnEntry, true)
-	a.record(c)
+// noteGuestsChange notes a command for the cluster that has no quorum. Its model waits on the entry node, where nobody touches it.
+func (a *attempt) noteGuestsChange() {
+	c := a.change()
+	c.adopts = !a.here().isOriginal || a.entry.deferred[a.name].adopts
+	*a.here() = replica{digest: a.want, since: time.Now(), isOriginal: true}
+	a.allowReturn(a.name)
+	a.propose(c)
 }
 
-// watchBase checks at rest that a base from another node has not stayed on the entry node.
+// checkLanding returns the machines that have got the model. If the entry node has no room, the output must name one.
+func (a *attempt) checkLanding() []*machine {
+	seen := a.look()
+	mustBeNamed := a.noRoom && a.theirs.succeeded()
+	landed := a.machinesWith(func(m *machine) bool { return seen[m][a.name] == a.want && (!mustBeNamed || a.ours.mentions(m.name)) })
+	if landed == nil {
+		a.broke(notNamed, "the machines have %s, and the command ended with %s", a.describe(seen), a.ours)
+	}
+
+	agreed := a.agreed[a.name]
+	agreed.lackedRoom = agreed.lackedRoom || a.hardship == littleDisk && a.noRoom
+	a.agreed[a.name] = agreed
+	return landed
+}
+
+// judgeSuccessElsewhere checks a command whose entry node cannot take the model. That node is its source all the same.
+func (a *attempt) judgeSuccessElsewhere() {
+	*a.here() = replica{}
+	a.allowReturn(a.name)
+	if a.before.digest == a.want && a.before.source != a.entry {
+		a.keep(a.name)
+	}
+	a.propose(a.change())
+
+	// What the cluster has not agreed on is no managed replica.
+	if landed := a.checkLanding(); a.agreed[a.name].digest != a.want && landed != nil {
+		*landed[0].replica(a.name) = replica{digest: a.want, since: time.Now(), isOriginal: true}
+	}
+}
+
+// watchBase checks at rest that a base from another node has not stayed on the entry node, unless it lacks a replica anyway.
 func (a *attempt) watchBase() {
-	if a.base == "" || a.base == a.name || a.entry.replica(a.base).digest != "" {
+	isBorrowed := a.base != "" && a.base != a.name && a.entry.replica(a.base).digest == ""
+	lacksReplica := a.agreed[a.base].digest != "" && len(a.holders(a.entry, a.base)) < a.desiredReplicas(a.base)
+	if !isBorrowed || lacksReplica {
 		return
 	}
 
@@ -197,88 +211,12 @@ func (a *attempt) watchBase() {
 	})
 }
 
-// absentHolders returns the machines out of reach that have the model of a run as far as the entry node knows, if no other one has it.
-func (a *attempt) absentHolders() []*machine {
-	if a.verb != "run" || a.canUse(sender{a.entry, a.port}, a.name) {
-		return nil
-	}
-
-	return a.machinesWith(func(m *machine) bool {
-		isKnownAsDeleted := m.replica(a.name).isDeleted && a.hasQuorum(a.entry) || a.hasDeferredDeletionOn(m)
-		return !a.entry.reaches(m) && a.atDeparture[m][a.name] != "" && !isKnownAsDeleted
-	})
-}
-
-// hasDeferredDeletionOn reports whether the entry node has a deletion for a machine's replica that waits for a quorum.
-func (a *attempt) hasDeferredDeletionOn(m *machine) bool {
-	return slices.ContainsFunc(a.deferred, func(c *change) bool {
-		return c.entry == a.entry && c.name == a.name && c.digest == "" && !a.outlives(m, *c)
-	})
-}
-
-// judgeRunWithoutHolders checks a run of a model whose nodes are off.
-func (a *attempt) judgeRunWithoutHolders() {
-	absent := a.absentHolders()
-	if absent == nil {
-		return
-	}
-
-	namesNode := slices.ContainsFunc(absent, func(m *machine) bool { return a.ours.mentions(m.name) })
-	isRefusal := !a.ours.succeeded() && namesNode && a.ours.mentions("ollama pull")
-	if !isRefusal {
-		a.broke(noAdvice, "got %s, want an error that names one of %s and `ollama pull`", a.ours, absent)
-	}
-}
-
-// judgeSuccessElsewhere checks a command whose entry node cannot take the model.
-func (a *attempt) judgeSuccessElsewhere() {
-	c := a.change()
-	a.entry.landedElsewhere[a.name] = true
-	a.here().staysAway = false
-	if !a.theirs.succeeded() {
-		if a.holders(a.entry, a.name) == nil {
-			a.brokeEnding()
-		}
-		return
-	}
-
-	a.noteCreation(c)
-	seen := a.look()
-	wasThere := slices.ContainsFunc(a.holders(a.entry, a.name), func(m *machine) bool { return m.replica(a.name).digest == c.digest })
-	named := a.machinesWith(func(m *machine) bool {
-		return seen[m][a.name] == c.digest && a.ours.mentions(m.name)
-	})
-
-	if named == nil {
-		a.broke(notNamed, "the machines have %s, and the command ended with %s", a.describe(seen), a.ours)
-	}
-
-	c.makeOptional(unchangedOnEntry, wasThere)
-	c.makeOptional(noOtherRoom, !a.fitsElsewhere())
-	a.record(c)
-
-	// The entry node may get a replica when it has room again.
-	a.waiveReplication(unreplicatedWithoutRoom, a.name)
-	a.here().mayFollow(c.digest)
-	a.afterRest = append(a.afterRest, func() {
-		for _, m := range a.machines {
-			if r := m.replica(a.name); r.digest == c.digest && r.origin == throughCluster && c.isCreation {
-				r.origin = undecided // it may be the original
-			}
-		}
-		if c.isCreation && len(named) == 1 && !wasThere {
-			named[0].replica(a.name).creator = a.entry
-			named[0].replica(a.name).guest = a.guest
-		}
-	})
-}
-
 // watchWeights checks at rest that no further machine got weights of which two had enough. A node that stays on may always get them.
 func (a *attempt) watchWeights() {
 	lacked := a.machinesWith(func(m *machine) bool { return m != a.entry && m.name != nas && !m.hasWeights(a.weights) })
 	enough := a.machinesWith(func(m *machine) bool {
 		r := m.replica(a.name)
-		canHold := m == a.entry || !m.tidied[a.name] && (r.digest == "" || r.origin == throughCluster && !r.isAuthored)
+		canHold := m == a.entry || !r.wasDeleted && !r.isOriginal
 		return canHold && a.hasQuorum(m) && (m == a.entry && !a.noRoom || m.hasWeights(a.weights))
 	})
 	if len(enough) < 2 || a.verb == "rm" {
@@ -286,9 +224,8 @@ func (a *attempt) watchWeights() {
 	}
 
 	a.afterRest = append(a.afterRest, func() {
-		pulledNothing := a.verb == "run" && len(enough) == 2 && slices.Contains(enough, a.entry) && !a.entry.hasWeights(a.weights)
 		for _, m := range lacked {
-			if m.hasWeights(a.weights) && !a.excused(runServedElsewhere, pulledNothing) {
+			if m.hasWeights(a.weights) {
 				a.broke(needlessCopy, "%s got the weights of %s, which %s have", m, a.name, enough)
 			}
 		}

@@ -22,7 +22,6 @@ type command struct {
 	base, system   string // of a create; a cp has only the base
 	port           port
 	guest          string // who sends it through connect or, on another port, to ollamamax.local
-	byID           bool   // an rm has the ID that `ollama list` shows
 	hardship       hardship
 }
 
@@ -35,9 +34,6 @@ func (c command) String() string {
 		text = fmt.Sprintf("%s:%s: ollama cp %s %s", c.at, c.port, c.base, c.name)
 	}
 
-	if c.byID {
-		text += ", by its ID"
-	}
 	if c.guest != "" && c.port != connectPort {
 		text += ", at ollamamax.local"
 	}
@@ -77,6 +73,7 @@ type attempt struct {
 	*home
 	entry   *machine
 	client  *process // what `ollama` talks to
+	before  view     // of the entry node
 	weights blob     // that the model needs, if they are known
 	noRoom  bool     // the entry node has no engine, or no disk space for the weights
 
@@ -95,7 +92,7 @@ func (c command) play(h *home) {
 		return
 	}
 
-	a.dropPointlessConnect()
+	a.before = h.viewOf(a.entry, c.name)
 	defer a.openClient()()
 
 	a.dropPointlessHardship()
@@ -107,22 +104,25 @@ func (c command) play(h *home) {
 	a.watchWeights()
 	a.watchBase()
 	a.noteKeepAlive()
+	prompts := a.entry.prompts()
 	a.typeAtBoth()
-	a.judgeRunWithoutHolders()
 
+	defer h.excuseIfOpen(c.name)()
 	switch {
 	case c.verb == "rm":
 		a.judgeDeletion()
-	case c.base != "" && a.sparesEntry():
-		a.judgeRefusedCreation()
+	case c.verb == "run" && a.before.allHolders() != nil:
+		a.judgeRun()
+	case a.mustBeRefused() && a.theirs.succeeded():
+		a.judgeRefusal()
 	case !a.ours.succeeded():
 		a.judgeFailure()
-	case c.verb == "run" && a.has[c.name] == a.here().digest && (a.here().exists() || h.holders(a.entry, c.name) != nil):
-		return // a replica has served it
-	case a.noRoom && a.has[c.name] == "":
-		a.judgeSuccessElsewhere()
 	default:
-		a.judgeSuccessHere()
+		a.judgeSuccess()
+	}
+
+	if c.guest == "" && a.entry.prompts() > prompts {
+		a.here().isUsed = true
 	}
 }
 
@@ -166,7 +166,7 @@ func (a *attempt) dropPointlessHardship() {
 	case slowLinks:
 		applies = isKnown && (isHere || !isAnywhere)
 	case ctrlC:
-		applies = isKnown && !isAnywhere && !a.noRoom
+		applies = isKnown && !isAnywhere && !a.noRoom && !a.mustBeRefused()
 	case littleDisk:
 		isNewPull := a.verb == "pull" && a.here().digest == ""
 		applies = isKnown && !a.noRoom && (isNewPull || !needsRoom)
@@ -188,9 +188,8 @@ func (a *attempt) typeAtBoth() {
 		defer a.entry.fillDisk()()
 	}
 
-	name := a.typedName()
 	a.links.slow.Store(a.hardship == slowLinks)
-	a.ours = typeOllama(a.t.Context(), a.client, a.arguments(a.command, name, a.client)...)
+	a.ours = typeOllama(a.t.Context(), a.client, a.arguments(a.command, a.fullName(a.name), a.client)...)
 	a.has = a.modelsOf(a.entry)
 	a.links.slow.Store(false)
 	a.logf("   node:  %s", a.ours)
@@ -232,7 +231,7 @@ func (a *attempt) interrupt() {
 
 	a.ours = typeOllama(ctx, a.client, a.arguments(a.command, a.fullName(a.name), a.client)...)
 	a.logf("   node:  %s", a.ours)
-	if ctx.Err() == nil && !a.excused(lastCopyOfCreation, a.wouldReplaceLastCopy(a.hasQuorum)) {
+	if ctx.Err() == nil {
 		a.broke(otherEnding, "the pull ended before its download, with %s", a.ours)
 	}
 

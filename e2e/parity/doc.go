@@ -31,38 +31,45 @@
 // The second test types the real `ollama` command on one to three nodes, each with a real Ollama, while machines leave and return and a
 // mock registry gets new versions. A command enters on the cluster's port 11435, or on port 11434 of a node that has taken it over.
 // It may also come from a guest's laptop, which is no member, through `ollamamax connect` with an operator's API key,
-// or to ollamamax.local on either port. A guest's rm may have the model's ID in place of its name.
+// or to ollamamax.local on either port. Some go directly to a machine's Ollama, and some are the node's own: pull, update, rm and place.
 //
 // After each step, every machine is compared with its own Ollama alone. For the entry node, a real Ollama gets its models and then the
-// same command. The Ollama of any other machine would get no command, so it keeps its models and its runners. These rules hold:
+// same command. The Ollama of any other machine would get no command, so it keeps its models and its runners. Two invariants hold:
 //
-//  1. After a pull, create, cp or rm, the entry node has what Ollama alone has, the exit status is the same, and no other node has held
-//     the command up. The cluster may succeed where Ollama alone lacks the model. If the entry node has no engine or no disk space, the
-//     model goes to a node that the output names. A run of a model whose nodes are off fails, and names one of them and `ollama pull`.
-//  2. A pull, an update or a deletion on port 11435 reaches the replicas that came through the cluster. A machine's own model changes
-//     only by a command that is typed there, or by an update if the registry has served it. Pulling it again copies nothing.
-//  3. Placement never removes a model where a user asked for it. On other machines, a pull replaces no created model, and a create none
-//     that was created there. An original is deleted only on its machine or through its creator's entry node, also after an update.
-//  4. An rm on port 11434 deletes that machine's copy, which does not come back while another machine has the model. The other replicas
-//     go only with the last machine that asked for the model, and never if `ollamamax pull` placed it. A pull on that port is like one
-//     on port 11435.
-//  5. An rm that can delete nothing fails, and names the machine and the command. An rm that fails has deleted nothing.
-//  6. On port 11434, ps, stop and a shorter keep_alive reach that machine's Ollama, and a model elsewhere that only its clients have used
+//   - No original changes or goes, except by a command that was sent to its machine, or by update, place --remove, rm --everywhere or an
+//     operator's pull for the cluster. That pull, and an update without --yes, replace it only if the registry still has its files.
+//   - No deleted model returns, and none comes unasked.
+//
+// What a user puts on a machine is its original. The cluster's copies are managed replicas. They have the agreed version of their name,
+// and follow the commands of one machine, the source, or of the cluster. These rules say who may change them:
+//
+//  1. Ollama's commands speak for their machine, on any port. A guest's speak for the cluster, like those of `ollamamax`.
+//  2. A pull or create changes the agreed version only if it speaks for the source, or if no other node's copy is in the way. A new
+//     version that appears directly in the source's Ollama counts like a command there.
+//  3. An rm deletes its machine's copy. At the source it also deletes the replicas, unless somebody has asked the cluster for the model,
+//     another machine has an original of it, or a replica's own machine has used it. If they stay, as they do after place --remove or a
+//     deletion directly in Ollama, another holder becomes the source, and its copy an original.
+//  4. A command for the cluster that would override an original or a source fails, and changes nothing. `ollamamax rm` may delete its own
+//     machine's. An operator's pull may replace what the registry still has, and names each machine that it changes.
+//
+// And these say what else a user sees:
+//
+//  5. After a pull, create, cp or rm that speaks for it, the entry node has what Ollama alone has, and the exit status is the same.
+//     No other node holds a command up. The cluster may succeed where Ollama alone lacks the model. If the entry node has no engine or no
+//     disk space, the model goes to a node that the output names. A refusal names a machine and a command.
+//  6. A run of a model whose nodes are off pulls it only if the registry has the same version. No other version responds for an original.
+//  7. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
+//     was changed meanwhile.
+//  8. A model that is deleted everywhere leaves the lists at once, also while a machine with a replica is off.
+//  9. At rest a model has two replicas, less those that users have deleted. No machine got weights that two others had unless it stays on.
+//     No temporary name is left, no base that a create or cp has fetched, and on other machines no part of a cancelled pull.
+//  10. On port 11434, ps, stop and a shorter keep_alive reach that machine's Ollama, and a model elsewhere that only its clients have used
 //     since the load. ps may also list one that they share with others. On port 11435, they reach any node. Nothing else shortens a
 //     keep-alive.
-//  7. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
-//     was changed meanwhile. No deleted model returns by itself.
-//  8. A model that is deleted everywhere leaves the lists at once, also while a machine with a replica is off.
-//  9. At rest a model has two replicas, and no machine got weights that two others had unless it stays on. No temporary name is left, no
-//     base that a create or cp has fetched, and on other machines no part of a cancelled pull.
-//  10. A create or cp on port 11434 leaves another machine's pulled model alone, and that machine's clients go on getting it.
-//  11. In a cluster of several nodes, a guest's command is like any other on its port, but is addressed to no machine. An rm, create
-//     or cp spares every original that was not created with its key, and if it can do nothing, it names the machine and a command. In any
-//     cluster, a guest's pull keeps an original that the registry lacks under another tag, which the output names and which is not replicated.
 //
 // Where the rules allow several results, the test accepts each. A failure that takes a model or a pin from a user is printed as
-// "BROKEN (LOSS)". Start reading at commands_draw_test.go, and then at commands_rules_test.go, commands_deletions_test.go,
-// commands_connect_test.go and commands_runners_test.go.
+// "BROKEN (LOSS)". Start reading at commands_draw_test.go, and then at commands_originals_test.go, commands_replicas_test.go,
+// commands_rules_test.go and commands_deletions_test.go.
 //
 // # Exemptions
 //
