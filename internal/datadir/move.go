@@ -3,21 +3,27 @@ package datadir
 import (
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"path/filepath"
 
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 	"github.com/ollamamax/ollamamax/internal/member"
 )
 
-// learned lists the files that a node could do without, but has taken time to learn.
-var learned = []string{Remedies, Speeds, Loaded, Absences, Alerts}
-
-// CheckMovable returns an error if Move would have to replace another node.
+// CheckMovable returns an error if Move, or the deletion of the old directory's files, would cost another node or a model.
 func CheckMovable(from, to string) error {
-	if member.IsMember(from) && member.IsMember(to) && !sameNode(from, to) {
-		return fmt.Errorf("%s has another node than %s: rename that folder, and run this command again", to, from)
+	if hasSameIdentity(from, to) {
+		return nil
+	}
+	if member.IsMember(from) && member.IsMember(to) {
+		return fmt.Errorf("%s has another node than %s: rename the one that you do not want to keep, and run this command again", to, from)
+	}
+
+	// A member takes its repair along, but nobody would finish that of a node that has left its cluster.
+	for _, dir := range []string{from, to} {
+		if isRestoring(dir) && !member.IsMember(dir) {
+			return fmt.Errorf("%s has the only copy of a model under repair: let its node finish the repair, "+
+				"or rename that folder, and run this command again", dir)
+		}
 	}
 	return nil
 }
@@ -36,14 +42,6 @@ func Move(from, to string) error {
 
 	// The copy of an interrupted call is made again, in case the node has run since.
 	err := copyNode(from, to)
-	for _, name := range learned {
-		if err == nil {
-			err = copyIfExists(filepath.Join(from, name), filepath.Join(to, name))
-		}
-	}
-	if err == nil {
-		err = syncFolders(to)
-	}
 	if err == nil {
 		err = sharedfile.Remove(filepath.Join(from, member.File))
 	}
@@ -56,29 +54,4 @@ func Move(from, to string) error {
 		err = errors.Join(err, sharedfile.RemoveAll(filepath.Join(to, member.File)))
 	}
 	return fmt.Errorf("move the node from %s to %s: %w", from, to, err)
-}
-
-// syncFolders writes the files in a node's folders through to the disk. Its other files were written with atomicfile.
-func syncFolders(dir string) error {
-	for _, name := range irreplaceable {
-		if info, err := os.Stat(filepath.Join(dir, name)); err != nil || !info.IsDir() {
-			continue
-		}
-
-		folder := filepath.Join(dir, name)
-		err := fs.WalkDir(sharedfile.DirFS(folder), ".", func(path string, e fs.DirEntry, err error) error {
-			if err != nil || !e.Type().IsRegular() {
-				return err
-			}
-			f, err := os.OpenFile(filepath.Join(folder, path), os.O_WRONLY, 0)
-			if err != nil {
-				return err
-			}
-			return errors.Join(f.Sync(), f.Close())
-		})
-		if err != nil {
-			return err
-		}
-	}
-	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"path/filepath"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/member"
 )
 
@@ -54,7 +55,10 @@ func TestAMoveThatFailsLeavesTheNodeWhereItWas(t *testing.T) {
 	from, to := t.TempDir(), t.TempDir()
 	want := nodeFiles("key", "new")
 	writeFiles(t, from, want)
-	writeFiles(t, to, map[string]string{Speeds + "/in the way": ""})
+	testenv.SkipOnWindows(t, "a user cannot create symbolic links")
+	if err := os.Symlink("usage", filepath.Join(from, Ledger, "link")); err != nil {
+		t.Fatal(err)
+	}
 
 	if err := Move(from, to); err == nil {
 		t.Fatal("got no error, want one")
