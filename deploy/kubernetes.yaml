@@ -1,4 +1,4 @@
-# Rendered from the Helm chart by `make manifest`, checksum dd3ee610b913775f.
+# Rendered from the Helm chart by `make manifest`, checksum df7a5605939142ca.
 # OllamaMax on Kubernetes 1.29 or later: pods with an Ollama each, which form one cluster. docs/containers.md says how to use it.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -158,7 +158,7 @@ spec:
         - name: ollamamax
           image: localhost/ollamamax:0.11.0-dev # or its name in your registry
           imagePullPolicy: IfNotPresent
-          args: [serve, --config, /etc/ollamamax/config.yaml]
+          args: [serve, --config, /etc/ollamamax/config.yaml, --shared-address] # clients reach any pod through the Service
           env:
             - name: CLUSTER_SECRET
               valueFrom:

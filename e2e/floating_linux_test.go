@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidwall/gjson"
 )
 
 const floatingIP = "10.11.43.50"
@@ -25,6 +27,9 @@ func TestTheGuideForAFloatingAddress(t *testing.T) {
 	f.holder, f.other = f.computers["studio"], f.computers["tower"]
 	f.installKeepalived(f.holder)
 	f.installKeepalived(f.other)
+	patiently(t, "both nodes report the shared address", func() bool {
+		return gjson.Get(f.holder.alice("ollamamax status --json"), "nodes.#.shared_address").Raw == "[true,true]"
+	})
 
 	f.whileStreaming("nothing happens", func() {}) // takes longer than a node needs to notice a new address
 	told := f.other.alice("ollamamax status --json") + f.holder.alice("ollamamax status --json; ollamamax dns")
@@ -101,6 +106,7 @@ func (f *floating) installKeepalived(c *computer) {
 		}
 	})
 	c.root("keepalived --config-test")
+	c.root(`sed -i 's/^api:$/&\n  shared_address: true/' /etc/ollamamax/config.yaml`)
 	guide := steps(f.t, "network.md", "Give the cluster a floating IP address with keepalived")
 	for i := range guide {
 		guide[i].machine, guide[i].command = c.name, here.Replace(guide[i].command)

@@ -56,6 +56,8 @@ func serveCommand() *cobra.Command {
 	f.StringVar(&r.flags.Node.DataDir, "data-dir", "", "`DIR` where OllamaMax keeps its data (default: ~/.ollamamax)")
 	f.StringVar(&r.flags.API.Listen, "listen", "",
 		"`HOST:PORT` of the API; :11435 exposes it on the network and requires API keys (default: 127.0.0.1:11435)")
+	f.BoolVar(&r.flags.API.SharedAddress, "shared-address", false,
+		"this node is behind a load balancer, so its clients' commands change the cluster's models, and not this machine's")
 	f.Var((*listFlag)(&r.flags.P2P.Listen), "p2p-listen",
 		"`MULTIADDR` on which to listen for other nodes; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&r.flags.Cluster.Join, "join", "",
@@ -244,6 +246,7 @@ func setFlags(cmd *cobra.Command, cfg *config.Config, flags config.Config) {
 		{"name", "node.name", func() { cfg.Node.Name = flags.Node.Name }},
 		{"data-dir", "node.data_dir", func() { cfg.Node.DataDir = flags.Node.DataDir }},
 		{"listen", "api.listen", func() { cfg.API.Listen = flags.API.Listen }},
+		{"shared-address", "api.shared_address", func() { cfg.API.SharedAddress = flags.API.SharedAddress }},
 		{takePortFlag, takePortSetting, func() { cfg.API.TakePort = takePortAddress(cmd, cfg.API.TakePort) }},
 		{"p2p-listen", "p2p.listen", func() { cfg.P2P.Listen = flags.P2P.Listen }},
 		{"join", "cluster.join", func() { cfg.Cluster.Join = flags.Cluster.Join }},

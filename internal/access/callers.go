@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// GuardConfig says who needs no key.
+// GuardConfig says who needs no key, and whether callers have chosen this node.
 type GuardConfig struct {
 	// FreeClients lets everybody who reaches the listener use the routes of Ollama.
 	FreeClients bool
@@ -22,6 +22,8 @@ type GuardConfig struct {
 	Open bool
 	// KeysRequired says that the owner wants a key for everything. Refusals then suggest no other setting.
 	KeysRequired bool
+	// SharedAddress says that callers reach the listener through an address of several nodes. Only the machine's owner has chosen it.
+	SharedAddress bool
 }
 
 // roleWithoutKey returns the role of a caller who has no key. management says that the route belongs to the management API.

@@ -102,6 +102,10 @@ type API struct {
 	// true serves only this machine, and an address such as 0.0.0.0 exposes the port on the network. Default false.
 	// If Ollama is a systemd service, use `ollamamax install --take-port` instead, which also moves it.
 	TakePort string `yaml:"take_port"`
+	// SharedAddress says that clients reach this node through an address that it shares with other nodes, such as a load balancer's.
+	// Their `ollama pull`, `create`, `cp` and `rm` at api.listen then change the cluster's models, and not this machine's. Replicas may also
+	// take more than a quarter of this node's disk. Default false.
+	SharedAddress bool `yaml:"shared_address"`
 	// TLS turns on HTTPS. Default: plain HTTP.
 	TLS access.TLS `yaml:"tls"`
 	// CORS controls which web origins may call the API from a browser.

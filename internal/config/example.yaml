@@ -37,6 +37,11 @@ api:
   # If Ollama is a systemd service, use `ollamamax install --take-port` instead, which also moves it.
   take_port: ""
 
+  # shared_address says that clients reach this node through an address that it shares with other nodes, such as a load balancer's.
+  # Their `ollama pull`, `create`, `cp` and `rm` at api.listen then change the cluster's models, and not this machine's. Replicas may also
+  # take more than a quarter of this node's disk. Default false.
+  shared_address: false
+
   # tls turns on HTTPS. Default: plain HTTP.
   tls:
 

@@ -94,6 +94,8 @@ func (n *Node) describeSelf() *cluster.Node {
 		Forecasts:    n.forecasts.Forecasts(),
 		Unusual:      n.forecasts.Unusual(),
 		Lends:        n.lender.Lends(),
+
+		SharedAddress: n.cfg.API.SharedAddress,
 	}
 
 	n.fallbacks.Describe(self.OtherEngines)

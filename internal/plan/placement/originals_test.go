@@ -60,6 +60,11 @@ func TestAnOriginalIsUpdatedWithConsentAndNeverRemoved(t *testing.T) {
 	}
 }
 
+func TestAReplicaIsNotFetchedOverTheChangedFilesOfAnOriginal(t *testing.T) {
+	b := node("b", named("mine:latest", wrong, 4*gb), addedByUser, with(right), damaged)
+	expect(t, input(want(2), node("a", with(right)), b))
+}
+
 func TestAnExcludedReplicaGetsAnUpdateButDoesNotStandInForANamedNode(t *testing.T) {
 	w, in := withConsents(want(1, only("a")), node("a", condition(cluster.Dead)), node("b", with(wrong), addedByUser))
 

@@ -75,6 +75,7 @@ annotations: {{- toYaml . | nindent 2 }}
 {{- $known := .Files.Lines "settings.txt" -}}
 {{- $reserved := dict
   "api.listen" "use service, httpRoute or ingress"
+  "api.shared_address" "the pods are always behind a Service"
   "api.tls" "use ingress.tlsSecret"
   "cluster.founders" "it follows replicas"
   "cluster.join" "pods join with the cluster's secret"
