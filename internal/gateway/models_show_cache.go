@@ -141,7 +141,7 @@ func (g *Gateway) fetchShow(ctx context.Context, t cluster.Target, model string)
 }
 
 // describeFromCache serves a request for a model's description without asking an engine, and reports whether it has. It does nothing if
-// canBeAsked holds for one of the model's replicas. isLastChoice is false if the request names an alias that has further models.
+// canBeAsked holds for a replica that may serve the request. isLastChoice is false if the request names an alias that has further models.
 func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool, canBeAsked func(cluster.Replica) bool) bool {
 	inV1 := req.route.path == dialect.ModelRoute
 	if !inV1 && !isPlainShow(req) {
@@ -151,7 +151,8 @@ func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool
 	v := g.deps.View()
 	holders := v.Holders(req.Key())
 	meant := v.Meaning(&req.Request)
-	if slices.ContainsFunc(holders, canBeAsked) {
+	isAsked := func(r cluster.Replica) bool { return canBeAsked(r) && meant.Fit(r, &req.Request) != cluster.Unfit }
+	if slices.ContainsFunc(holders, isAsked) {
 		return false
 	}
 

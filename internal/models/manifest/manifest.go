@@ -67,14 +67,6 @@ func (m Manifest) HasTensors() bool {
 	return slices.ContainsFunc(m.Blobs, func(b Blob) bool { return b.MediaType == TensorMediaType })
 }
 
-// TextLayers returns the blobs that hold no weights, such as a system prompt, a template or the configuration.
-func (m Manifest) TextLayers() []Blob {
-	weights := []string{
-		WeightsMediaType, AdapterMediaType, TensorMediaType, "application/vnd.ollama.image.projector", "application/vnd.ollama.image.draft",
-	}
-	return slices.DeleteFunc(slices.Clone(m.Blobs), func(b Blob) bool { return slices.Contains(weights, b.MediaType) })
-}
-
 // Blob returns the blob with a digest.
 func (m Manifest) Blob(digest string) (Blob, bool) {
 	for _, b := range m.Blobs {
