@@ -37,7 +37,8 @@ type agreement struct {
 	stays   bool     // it outlives an `ollama rm` at its source
 	changes int      // of the digest
 
-	lackedRoom bool // see unreplicatedWithoutRoom
+	wasReplicated bool // a replica that is lost afterwards is made up for only after models.repair_after
+	lackedRoom    bool // see unreplicatedWithoutRoom
 }
 
 // view is what a node knows about a name. Of a machine out of reach, that is what it had when they parted.
@@ -163,9 +164,14 @@ func (h *home) apply(c change) {
 		h.agree(c.name, c.digest, c.speaker)
 	}
 
-	if c.speaker == nil && h.agreed[c.name].digest == c.digest {
+	if h.agreed[c.name].digest != c.digest {
+		return
+	}
+	if c.speaker == nil {
 		h.keep(c.name)
-		c.entry.replica(c.name).isOriginal = !c.adopts
+	}
+	if c.adopts {
+		c.entry.replica(c.name).isOriginal = false
 	}
 }
 
@@ -318,6 +324,13 @@ func (h *home) desiredReplicas(name string) int {
 	})
 	deleters := h.machinesWith(func(m *machine) bool { return m.replica(name).wasDeleted })
 	return min(2-len(deleters), len(takers))
+}
+
+func (h *home) noteReplication(name string) {
+	agreed := h.agreed[name]
+	holders := h.machinesWith(func(m *machine) bool { return m.replica(name).digest == agreed.digest })
+	agreed.wasReplicated = agreed.wasReplicated || len(holders) >= 2
+	h.agreed[name] = agreed
 }
 
 // arrive notes what a machine has at rest.

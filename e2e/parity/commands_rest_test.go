@@ -98,6 +98,7 @@ func (h *home) noteReplicas(seen holdings) {
 		for _, m := range h.engines() {
 			m.replica(name).arrive(seen[m][name])
 		}
+		h.noteReplication(name)
 		h.forgetIfGone(name)
 		for _, m := range h.machines {
 			h.viewOf(m, name)
@@ -170,8 +171,8 @@ func (h *home) judgeName(name string, seen holdings) (wrong []finding) {
 	}
 
 	want := h.desiredReplicas(name)
-	lacksReplicas := agreed.digest != "" && !isOutOfReach && len(holders) < want
-	if lacksReplicas && !h.excused(unreplicatedWithoutRoom, agreed.lackedRoom) {
+	isDue := agreed.digest != "" && !agreed.wasReplicated && !isOutOfReach
+	if isDue && len(holders) < want && !h.excused(unreplicatedWithoutRoom, agreed.lackedRoom) {
 		wrong = append(wrong, finding{notReplicated, fmt.Sprintf("%s has %d replicas, want %d", name, len(holders), want)})
 	}
 	return wrong

@@ -148,7 +148,7 @@ func (a *attempt) judgeSuccess() {
 	case a.has[a.name] != a.want:
 		a.brokeModel(a.name, a.want)
 	case a.guest != "":
-		a.noteGuestsChange()
+		a.noteWaitingOn(a.entry)
 	default:
 		a.entry.put(a.name, a.want)
 		if !isFromMember {
@@ -157,11 +157,12 @@ func (a *attempt) judgeSuccess() {
 	}
 }
 
-// noteGuestsChange notes a command for the cluster that has no quorum. Its model waits on the entry node, where nobody touches it.
-func (a *attempt) noteGuestsChange() {
+// noteWaitingOn notes a command without a quorum that does not speak for the machine that has got its model. Nobody touches that meanwhile.
+func (a *attempt) noteWaitingOn(m *machine) {
 	c := a.change()
-	c.adopts = !a.here().isOriginal || a.entry.deferred[a.name].adopts
-	*a.here() = replica{digest: a.want, since: time.Now(), isOriginal: true}
+	c.entry = m
+	c.adopts = !m.replica(a.name).isOriginal || m.deferred[a.name].adopts
+	*m.replica(a.name) = replica{digest: a.want, since: time.Now(), isOriginal: true}
 	a.allowReturn(a.name)
 	a.propose(c)
 }
@@ -183,17 +184,20 @@ func (a *attempt) checkLanding() []*machine {
 
 // judgeSuccessElsewhere checks a command whose entry node cannot take the model. That node is its source all the same.
 func (a *attempt) judgeSuccessElsewhere() {
+	if !a.hasQuorum(a.entry) {
+		if landed := a.checkLanding(); landed != nil {
+			a.noteWaitingOn(landed[0])
+		}
+		return
+	}
+
 	*a.here() = replica{}
 	a.allowReturn(a.name)
 	if a.before.digest == a.want && a.before.source != a.entry {
 		a.keep(a.name)
 	}
 	a.propose(a.change())
-
-	// What the cluster has not agreed on is no managed replica.
-	if landed := a.checkLanding(); a.agreed[a.name].digest != a.want && landed != nil {
-		*landed[0].replica(a.name) = replica{digest: a.want, since: time.Now(), isOriginal: true}
-	}
+	a.checkLanding()
 }
 
 // watchBase checks at rest that a base from another node has not stayed on the entry node, unless it lacks a replica anyway.

@@ -61,8 +61,8 @@
 //  7. Without a quorum, a command acts on the entry node at once, and on the others when the quorum is back. It stays local if the model
 //     was changed meanwhile.
 //  8. A model that is deleted everywhere leaves the lists at once, also while a machine with a replica is off.
-//  9. At rest a model has two replicas, less those that users have deleted. No machine got weights that two others had unless it stays on.
-//     No temporary name is left, no base that a create or cp has fetched, and on other machines no part of a cancelled pull.
+//  9. An agreed version gets two replicas, less those that users have deleted. No machine gets weights that two others have unless it stays
+//     on. No temporary name is left, no base that a create or cp has fetched, and on other machines no part of a cancelled pull.
 //  10. On port 11434, ps, stop and a shorter keep_alive reach that machine's Ollama, and a model elsewhere that only its clients have used
 //     since the load. ps may also list one that they share with others. On port 11435, they reach any node. Nothing else shortens a
 //     keep-alive.
