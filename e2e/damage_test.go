@@ -92,7 +92,7 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 	if text, code := run(t, "pull", "m", "--replicas", "2", "--api", a.url); code != 0 {
 		t.Fatalf("pull: %d %s", code, text)
 	}
-	if code, text := ask(t, "POST", b.url+"/api/copy", `{"source":"m","destination":"twin"}`); code != http.StatusOK {
+	if code, text := ask(t, "POST", a.url+"/api/copy", `{"source":"m","destination":"twin"}`); code != http.StatusOK {
 		t.Fatalf("copy: %d %s", code, text)
 	}
 	if text, code := run(t, "pull", "twin", "--replicas", "2", "--api", a.url); code != 0 {
@@ -155,32 +155,55 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 	}
 }
 
-func TestTheFaultOfARepairNamesTheCopyOfAnEditedSystemPrompt(t *testing.T) {
+func TestAnEditedOriginalStaysUntilItsMachineIsToldToRepairIt(t *testing.T) {
 	t.Parallel()
 	const created, edited = "Be brief.", "Be brief, and answer in French."
 	a, b := realMember(t, "a"), realMember(t, "b")
-	b.models = `check_rate: 500000000, check_every: 2s`
+	a.models = `mirror: "http://127.0.0.1:9"`
+	b.models = `mirror: "http://127.0.0.1:9", check_rate: 500000000, check_every: 2s`
 	form(t, a, b)
 	create(t, b.url, "base", filepath.Join(engineDir(t), "embed.gguf"))
-	if code, text := ask(t, "POST", b.url+"/api/create", `{"model":"m","from":"base","system":"`+created+`","stream":false}`); code != http.StatusOK {
+	code, text := ask(t, "POST", b.url+"/api/create", `{"model":"m","from":"base","system":"`+created+`","stream":false}`)
+	if code != http.StatusOK {
 		t.Fatalf("create: got %d %s, want 200", code, text)
 	}
-	eventually(t, "both hold the model", func() bool { return len(heldBy(t, a, "m")) == 2 })
+	eventually(t, "both hold both models", func() bool { return len(heldBy(t, a, "m")) == 2 && len(heldBy(t, a, "base")) == 2 })
+	b.expect(t, 0, "are intact", "repair", "m")
 
 	sum := sha256.Sum256([]byte(created))
-	digest := hex.EncodeToString(sum[:])
-	layer := filepath.Join(b.dataDir, "models", "blobs", "sha256-"+digest)
-	if err := os.WriteFile(layer, []byte(edited), 0o644); err != nil {
+	promptDigest := hex.EncodeToString(sum[:])
+	prompt := filepath.Join(b.dataDir, "models", "blobs", "sha256-"+promptDigest)
+	if err := os.WriteFile(prompt, []byte(edited), 0o644); err != nil {
 		t.Fatal(err)
 	}
-	eventually(t, "the layer is repaired", func() bool { return sumOf(t, layer) == digest })
+	weights, weightsDigest := b.weights(t)
+	flip(t, weights)
+	patched := sumOf(t, weights)
 
-	kept := filepath.Join(b.dataDir, "damaged-layers", "system-"+digest[:12]+"-1.txt")
-	if text, err := os.ReadFile(kept); string(text) != edited {
-		t.Errorf("got the copy %q and %v, want %q", text, err, edited)
-	}
-	eventually(t, "another node's faults name the copy", func() bool {
+	eventually(t, "another node's faults name both commands", func() bool {
 		text, _ := run(t, "faults", "--api", a.url)
-		return strings.Contains(text, kept)
+		return strings.Contains(text, "ollamamax repair m") && strings.Contains(text, "ollamamax repair base")
 	})
+	code, text = ask(t, "POST", b.url+"/api/pull", `{"model":"m","stream":false}`)
+	if code != http.StatusOK || !strings.Contains(text, "ollamamax repair m") {
+		t.Errorf("pull: got %d %s, want a success that names the repair", code, text)
+	}
+	b.expect(t, 1, "ollamamax repair m", "repair", "base")
+	if got, err := os.ReadFile(prompt); string(got) != edited || sumOf(t, weights) != patched {
+		t.Fatalf("got the system prompt %q (%v) and the weights %s, want both as they were edited", got, err, sumOf(t, weights))
+	}
+
+	b.expect(t, 0, "restored too: base", "repair", "m")
+	if sumOf(t, prompt) != promptDigest || sumOf(t, weights) != weightsDigest {
+		t.Errorf("got the files %s and %s, want %s and %s", sumOf(t, prompt), sumOf(t, weights), promptDigest, weightsDigest)
+	}
+	for _, model := range []string{"m", "base"} {
+		eventually(t, model+" is an intact original", func() bool {
+			r, isListed := replicaOn(t, a, model, "b")
+			return isListed && !r.Damaged && r.AddedByUser
+		})
+	}
+	if code, text := ask(t, "POST", b.url+"/api/show", `{"model":"m"}`); code != http.StatusOK || !strings.Contains(text, created) {
+		t.Errorf("show: got %d %s, want the system prompt %q", code, text, created)
+	}
 }

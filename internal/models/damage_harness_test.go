@@ -460,6 +460,19 @@ func (w *stores) node(id cluster.NodeID, s *shelf, dataDir string, upstream http
 	return n
 }
 
+// replicaNode starts a node whose models are all managed replicas.
+func (w *stores) replicaNode(id cluster.NodeID, s *shelf, dataDir string, upstream http.Handler, change ...func(*Config)) *stored {
+	w.t.Helper()
+	s.modified = time.Unix(1, 0)
+	n := w.node(id, s, dataDir, upstream, change...)
+	for _, model := range s.models() {
+		if err := n.owners.Record(model, 1); err != nil {
+			w.t.Fatal(err)
+		}
+	}
+	return n
+}
+
 // checkedAt is when a blob was last seen to be right.
 func (n *stored) checkedAt(digest string) (at time.Time, was bool) {
 	at = n.stock.Checked(digest)

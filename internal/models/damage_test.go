@@ -98,7 +98,7 @@ func TestALastDamagedReplicaIsReportedAndNotServedAndNeverDeleted(t *testing.T) 
 		model := s.put("m", weights, config)
 		other := s.put("other", random(2, 1<<20), []byte("{ }"))
 		hex, dir := manifest.DigestOf(weights), t.TempDir()
-		n := w.node("a", s, dir, nil)
+		n := w.replicaNode("a", s, dir, nil)
 		time.Sleep(10 * time.Minute)
 		if _, release, err := n.openBlob(hex); err != nil {
 			t.Fatalf("a blob that was checked is not held: %v", err)
@@ -154,7 +154,7 @@ func TestADamagedBlobIsReplacedFromAMemberWithEveryNameThatUsesIt(t *testing.T) 
 		hex := manifest.DigestOf(weights)
 		before := bad.names()
 		w.node("a", good, t.TempDir(), nil)
-		n := w.node("b", bad, t.TempDir(), nil)
+		n := w.replicaNode("b", bad, t.TempDir(), nil)
 		time.Sleep(10 * time.Minute)
 		bad.flip(hex)
 		deleted := 0
@@ -217,7 +217,7 @@ func TestACrashInTheMiddleOfARepairLosesNoModel(t *testing.T) {
 				bad.put("twin", weights, []byte("{ }")) // which nobody else has
 				before, hex := bad.names(), manifest.DigestOf(weights)
 				w.node("a", good, t.TempDir(), nil)
-				n := w.node("b", bad, dir, nil)
+				n := w.replicaNode("b", bad, dir, nil)
 				time.Sleep(10 * time.Minute)
 				bad.flip(hex)
 				crashed := make(chan struct{})
@@ -258,7 +258,7 @@ func TestATransferThatBringsAModelBackIsNotCancelled(t *testing.T) {
 		w.place("mine", model, 1)
 		hex := manifest.DigestOf(weights)
 		w.node("a", good, t.TempDir(), nil)
-		n := w.node("b", bad, t.TempDir(), nil)
+		n := w.replicaNode("b", bad, t.TempDir(), nil)
 		time.Sleep(10 * time.Minute)
 		bad.flip(hex)
 		var cancelled atomic.Int32
@@ -293,7 +293,7 @@ func TestADamagedModelThatWasPlacedIsReplacedFromTheRegistry(t *testing.T) {
 		}
 		hex := manifest.DigestOf(weights)
 		s.flip(hex)
-		n := w.node("a", s, t.TempDir(), registry)
+		n := w.replicaNode("a", s, t.TempDir(), registry)
 		time.Sleep(10 * time.Minute)
 		if len(s.log()) > 0 || n.tells(hex) != cluster.BlobDamaged {
 			t.Errorf("one that nobody placed: the engine was asked %q, told is %q", s.log(), n.tells(hex))
@@ -318,7 +318,7 @@ func TestADamagedModelIsReplacedFromTheNameThatItWasPulledBy(t *testing.T) {
 		w.place("http://registry.test/u/m", model, 1)
 		w.place("a-copy", model, 1)
 		hex := manifest.DigestOf(weights)
-		n := w.node("a", s, t.TempDir(), http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
+		n := w.replicaNode("a", s, t.TempDir(), http.HandlerFunc(func(rw http.ResponseWriter, r *http.Request) {
 			if r.URL.Scheme != "http" || r.URL.Host != "registry.test" {
 				http.NotFound(rw, r)
 				return
@@ -343,7 +343,7 @@ func TestWhoIsToFetchADamagedModelWaitsForItsRepair(t *testing.T) {
 		}
 		hex := manifest.DigestOf(weights)
 		w.node("a", good, t.TempDir(), nil)
-		n := w.node("b", bad, t.TempDir(), nil)
+		n := w.replicaNode("b", bad, t.TempDir(), nil)
 		time.Sleep(10 * time.Minute)
 		bad.flip(hex)
 		n.stock.SetDamaged(hex, blob.ErrWrong)
@@ -370,7 +370,7 @@ func TestAnEngineThatNeverUnloadsAModelDoesNotHoldUpRepairs(t *testing.T) {
 		}
 		hex := manifest.DigestOf(weights)
 		w.node("a", good, t.TempDir(), nil)
-		w.node("b", bad, t.TempDir(), nil)
+		w.replicaNode("b", bad, t.TempDir(), nil)
 		time.Sleep(10 * time.Minute)
 		bad.hook(func(ask string) {
 			if strings.HasPrefix(ask, "unload ") {

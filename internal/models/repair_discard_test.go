@@ -17,7 +17,7 @@ func TestARepairLeavesNoCopyOfAModelThatAUserHasDeletedMeanwhile(t *testing.T) {
 		good.put("m", weights, adapter, []byte("{}"))
 		bad.put("m", weights, adapter, []byte("{}"))
 		w.node("a", good, t.TempDir(), nil)
-		n := w.node("b", bad, t.TempDir(), nil, func(c *Config) { c.CheckEvery = time.Minute })
+		n := w.replicaNode("b", bad, t.TempDir(), nil, func(c *Config) { c.CheckEvery = time.Minute })
 		bad.flip(manifest.DigestOf(adapter))
 
 		for began := time.Now(); !n.inSpool(manifest.Blob{Digest: manifest.DigestOf(weights)}); time.Sleep(outOfServiceDelay / 4) {

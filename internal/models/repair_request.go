@@ -208,12 +208,12 @@ func (r *repairRequest) restore(ctx context.Context, plan repairPlan) error {
 
 // failure tells the user why the model was not repaired, and what state it is in.
 func (r *repairRequest) failure(err error) error {
-	state := "nothing was changed"
+	outcome := "nothing was changed"
 	if r.hasDeleted {
-		state = "the node keeps the files of any model that it has deleted for the repair, until Ollama has that again"
+		outcome = "it has not finished, and the node goes on reinstalling any model that it has deleted for it"
 	}
 	why := strings.ReplaceAll(err.Error(), "\n", "; ")
-	return conflict(fmt.Sprintf("repair %s on %s: %s", r.name, r.result.Node, why), state)
+	return conflict(fmt.Sprintf("repair %s on %s: %s: %s", r.name, r.result.Node, outcome, why), "")
 }
 
 // warnIfChanged tells the user of a pull that this machine's original still has its changed files. Ollama keeps every file that exists.
