@@ -84,7 +84,7 @@ func TestARepairRefusesBadInputAndChangesNothing(t *testing.T) {
 		command(t, b, "repair", 2, "one MODEL")
 		command(t, b, "repair m m", 2, "one MODEL")
 		command(t, b, "repair other", 1, "b has no model other")
-		command(t, b, "repair ../m", 1, "not a valid model name")
+		command(t, b, "repair m:1:2:3?", 1, "not a valid model name")
 
 		unaddressed := b.Ask("POST", "/api/v1/models/m/repair", "", "Authorization", "Bearer "+b.Secret(), cluster.UnaddressedHeader, "1")
 		wantStatus(t, unaddressed, http.StatusConflict, "whole cluster")

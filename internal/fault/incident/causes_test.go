@@ -28,6 +28,7 @@ func TestAFaultNamesOnlyTheCauseThatAppliesAndItsRemedy(t *testing.T) {
 	lostEverywhere := func(w *world) {
 		for _, n := range w.nodes {
 			n.Models[0].Damaged = true
+			n.Models[0].Placed = true
 		}
 	}
 
