@@ -99,8 +99,11 @@ func TestTheVariantStandsInForTheAgreedModel(t *testing.T) {
 		t.Errorf("the name means %s", got)
 	}
 	pc.Condition = cluster.Dead
-	if got := v.Meaning(&cluster.Request{Model: "q", Path: "/api/chat"}).Digest; got != "a" {
-		t.Errorf("without the PC, the name means %s", got)
+	request := &cluster.Request{Model: "q", Path: "/api/chat"}
+	for _, r := range v.Replicas("q") {
+		if got, want := v.Meaning(request).Fit(r, request) != cluster.Unfit, r.Node.Name != "other"; got != want {
+			t.Errorf("without the PC, %s may respond: %t, want %t", r.Node.Name, got, want)
+		}
 	}
 }
 
