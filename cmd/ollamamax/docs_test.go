@@ -59,6 +59,7 @@ var testedApart = map[string]string{
 	"ollamamax cancel":   "cmd/ollamamax/cluster_cancel_test.go",
 	"ollamamax failover": "cmd/ollamamax/failover_test.go",
 	"ollamamax leave":    "cmd/ollamamax/cluster_members_test.go",
+	"ollamamax repair":   "cmd/ollamamax/cluster_repair_test.go",
 	"ollamamax report":   "e2e/report_test.go",
 	"ollamamax selftest": "e2e/selftest_test.go",
 }
