@@ -164,12 +164,12 @@ func TestAPullOfAnAliasIsAPullOfItsModel(t *testing.T) {
 			}
 		}
 		digest := publish(1)
-		pull(a, "chat", digest, "a: asked, b: replicated")
-		pull(b, "chat", digest, "a: asked, b: asked")
+		pull(a, "chat", digest, "a: own, b: replicated")
 		digest = publish(2)
-		pull(b, "chat", digest, "a: asked, b: asked")
+		pull(a, "chat", digest, "a: own, b: replicated")
 		digest = publish(3)
-		pull(a, "small", digest, "a: asked, b: asked")
+		pull(a, "small", digest, "a: own, b: replicated")
+		pull(b, "chat", digest, "a: own, b: own")
 
 		// Without the only voter, a new version is the machine's own until the cluster can agree on it.
 		a.Kill()
@@ -178,6 +178,6 @@ func TestAPullOfAnAliasIsAPullOfItsModel(t *testing.T) {
 		pull(b, "chat", digest, "b: own")
 		a.Restart()
 		time.Sleep(time.Minute)
-		pull(b, "chat", digest, "a: asked, b: asked")
+		pull(a, "chat", digest, "a: own, b: own")
 	})
 }

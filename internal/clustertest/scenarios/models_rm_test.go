@@ -65,9 +65,10 @@ func (h house) rm(n *clustertest.Node, status int) string {
 	return expect(h.T, status, h.onPort(n, "DELETE", "/api/delete", `{"model":"m"}`)).Body
 }
 
+// rmForCluster does `ollamamax rm`.
 func (h house) rmForCluster(n *clustertest.Node, status int, header ...string) string {
 	h.Helper()
-	return expect(h.T, status, n.Ask("DELETE", "/api/delete", `{"model":"m"}`, header...)).Body
+	return expect(h.T, status, n.Ask("DELETE", "/api/v1/models/m", "", header...)).Body
 }
 
 func (h house) powerOff(nodes ...*clustertest.Node) {
@@ -109,14 +110,6 @@ func (h house) wantOn(want string) {
 	if got != want {
 		h.Fatalf("got the model on %q, want it on %q", got, want)
 	}
-}
-
-// holderOfOriginal returns the one of a and b on which the model was created, and the other.
-func (h house) holderOfOriginal() (holder, other *clustertest.Node) {
-	if m, _ := h.b.View().SelfNode().Model("m:latest"); m.Made {
-		return h.b, h.a
-	}
-	return h.a, h.b
 }
 
 // hadTheModel gives a machine the registry's first version before the installation.
@@ -187,11 +180,11 @@ func TestWhatWasPlacedForTheClusterOutlivesADeletionOnOllamasPort(t *testing.T) 
 	}
 }
 
-func TestADeletionForTheClusterForgetsWhoAsked(t *testing.T) {
+func TestADeletionForTheClusterForgetsThatTheModelWasPlaced(t *testing.T) {
 	inHouse(t, func(h house) {
 		typeAndRest(h.T, h.c, "/api/v1/models/m/download", `{}`)
 		h.pull(h.b)
-		h.rmForCluster(h.a, 200)
+		h.rmForCluster(h.b, 204)
 		h.pull(h.a)
 		h.rm(h.a, 200)
 		h.wantOn("")
@@ -260,28 +253,30 @@ func TestAPullOutlivesASimultaneousDeletionOnAnotherMachine(t *testing.T) {
 			if digestOn(h.b, "m") == "" {
 				h.Fatalf("round %d: got no model on the machine that pulled it, want one", delay)
 			}
-			h.rmForCluster(h.b, 200)
+			time.Sleep(time.Minute)
+			h.rmForCluster(h.b, 204)
 		}
 	})
 }
 
-func TestAnOriginalOutlivesADeletionForTheCluster(t *testing.T) {
+func TestADeletionForTheClusterChangesNothingIfAnotherMachineHasAnOriginal(t *testing.T) {
 	for name, isOff := range map[string]bool{"online": false, "offline": true} {
 		t.Run(name, func(t *testing.T) {
 			inHouse(t, func(h house) {
-				h.create(h.a, "Authorization", "Bearer "+h.a.Secret())
+				h.create(h.a, asOwner(h.a)...)
 				if isOff {
 					h.powerOff(h.a)
 				}
-				h.rmForCluster(h.b, 200, "Authorization", "Bearer "+h.b.Secret())
-				if text := h.rmForCluster(h.b, 409); !strings.Contains(text, "on a") || !strings.Contains(text, "--everywhere") {
+				if text := h.rmForCluster(h.b, 409); !strings.Contains(text, "belongs to a") || !strings.Contains(text, "--everywhere") {
 					h.Errorf("got %s, want the machine and the command", text)
 				}
 				if isOff {
 					h.start(h.a)
 				}
-				h.wantOn("a")
-				servedBy(h.T, "a", h.b.Generate("m", "Hi"))
+				h.wantOn("abc")
+
+				h.rmForCluster(h.a, 204)
+				h.wantOn("")
 			})
 		})
 	}
@@ -295,8 +290,10 @@ func TestAModelFromBeforeTheInstallationStaysAnOriginalAfterAnUpdate(t *testing.
 	} {
 		t.Run(path, func(t *testing.T) {
 			inHouse(t, func(h house) {
+				var latest string
 				for seed := range uint64(2) {
-					latest, err := enginetest.WriteModel(h.cluster.Registry().Dir, "m", 1<<20, 7+seed)
+					var err error
+					latest, err = enginetest.WriteModel(h.cluster.Registry().Dir, "m", 1<<20, 7+seed)
 					if err != nil {
 						h.Fatal(err)
 					}
@@ -305,39 +302,35 @@ func TestAModelFromBeforeTheInstallationStaysAnOriginalAfterAnUpdate(t *testing.
 				}
 
 				h.pull(h.b)
-				h.rmForCluster(h.b, 200)
-				h.wantOn("a")
+				h.rmForCluster(h.b, 409)
+				h.rm(h.b, 200)
+				wantWork(h.T, h.a, "m", latest)
 			}, hadTheModel(t, "a"))
 		})
 	}
 }
 
-func TestTheAPIKeyThatCreatedAModelDeletesItThroughAnyNode(t *testing.T) {
+func TestAModelThatWasCreatedForTheClusterIsDeletedThroughAnyNode(t *testing.T) {
 	for _, entry := range []string{"a", "c"} {
 		t.Run("created through "+entry, func(t *testing.T) {
 			inHouse(t, func(h house) {
-				script := h.newKey("script")
-				other := h.newKey("other")
-				h.create(h.cluster.Node(entry), script...)
-				holder, elsewhere := h.holderOfOriginal()
-
-				h.rmForCluster(elsewhere, 200, other...)
-				h.wantOn(holder.Name)
-				h.rmForCluster(elsewhere, 200, script...)
+				h.create(h.cluster.Node(entry), cluster.UnaddressedHeader, "1")
+				h.wantOn("ab")
+				expect(h.T, 200, h.b.Ask("DELETE", "/api/delete", `{"model":"m"}`, cluster.UnaddressedHeader, "1"))
 				h.wantOn("")
 			}, clustertest.Only("c", withoutEngine))
 		})
 	}
 }
 
-func TestTheEntryNodeOfACreateDeletesTheOriginalOnAnotherNode(t *testing.T) {
+func TestTheEntryNodeOfACreateDeletesTheModelOnTheNodeThatCarriedItOut(t *testing.T) {
 	inHouse(t, func(h house) {
 		h.create(h.c)
 		h.rm(h.c, 200)
 		h.wantOn("")
 
 		h.create(h.c)
-		h.rmForCluster(h.c, 200)
+		h.rmForCluster(h.c, 204)
 		h.wantOn("")
 	}, clustertest.Only("c", withoutEngine))
 }
@@ -360,10 +353,9 @@ func TestAnOriginalOutlivesSomebodyElsesCopyToItsName(t *testing.T) {
 	t.Run("created through a node without Ollama", func(t *testing.T) {
 		inHouse(t, func(h house) {
 			h.create(h.c)
-			holder, other := h.holderOfOriginal()
-			work := digestOn(holder, "m")
-			typeAndRest(h.T, other, "/api/copy", `{"source":"big","destination":"m"}`)
-			wantWork(h.T, holder, "m", work)
+			work := digestOn(h.a, "m")
+			typeAndRest(h.T, h.b, "/api/copy", `{"source":"big","destination":"m"}`)
+			wantWork(h.T, h.a, "m", work)
 		}, clustertest.Only("c", withoutEngine))
 	})
 
@@ -400,8 +392,9 @@ func TestAPlacementOutlivesTheNodeThroughWhichItWasMade(t *testing.T) {
 
 func TestDeletingAModelOnOllamasPortLeavesTheLastReplicaOfADifferentCreatedOne(t *testing.T) {
 	inHouse(t, func(h house) {
-		h.create(h.a)
-		typeAndRest(h.T, h.c, "/api/create", `{"model":"m","from":"big","system":"other work"}`)
+		h.create(h.c)
+		work := digestOn(h.c, "m")
+		typeAndRest(h.T, h.a, "/api/create", `{"model":"m","from":"big","system":"other work"}`)
 		h.powerOff(h.c)
 		if _, err := h.a.API().Do(h.Context(), "DELETE", "/api/v1/nodes/c", nil); err != nil {
 			h.Fatal(err)
@@ -409,5 +402,7 @@ func TestDeletingAModelOnOllamasPortLeavesTheLastReplicaOfADifferentCreatedOne(t
 
 		h.rm(h.a, 200)
 		h.wantOn("b")
+		wantWork(h.T, h.b, "m", work)
 	})
 }
+
