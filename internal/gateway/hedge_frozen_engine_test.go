@@ -70,7 +70,7 @@ func TestWhatTakesLongByNatureHasItsTime(t *testing.T) {
 	}
 }
 
-func TestAnotherVersionStandsInForAnEngineThatFailsItsHealthChecks(t *testing.T) {
+func TestAnOutdatedReplicaStandsInForAnEngineThatFailsItsHealthChecks(t *testing.T) {
 	for _, tc := range []struct {
 		path      string
 		condition cluster.EngineCondition
@@ -84,11 +84,15 @@ func TestAnotherVersionStandsInForAnEngineThatFailsItsHealthChecks(t *testing.T)
 			nodes := testNodes("a", "b")
 			nodes[0].Engine.Condition = tc.condition
 			nodes[1].Models[0].Digest = "other"
+			outdated(nodes[1])
 			var asked string
-			h := scheduledGateway(t, nodes, func(node string, _ *http.Request) (*http.Response, error) {
+			g := scheduled(t, nodes, func(node string, _ *http.Request) (*http.Response, error) {
 				asked = node
 				return respond(200, "{}"), nil
 			})
+			agreeOn(g, "m", nodes[0].Models[0].Digest)
+			h := http.NewServeMux()
+			g.Register(h)
 
 			do(h, "POST", tc.path, `{"model":"m","prompt":"hi","input":"hi"}`)
 			if asked != tc.want {
@@ -115,9 +119,9 @@ func TestOnlyAnIdenticalModelStandsInForAUsersOwnOnASilentEngine(t *testing.T) {
 			nodes[0].Engine.Condition = tc.condition
 			nodes[0].Models[0].Tags = []byte(`{"details":{"parent_model":"base:latest"}}`)
 			if !tc.identical {
-				nodes[1].Models[0].Digest = "other"
+				outdated(nodes[1]).Models[0].Digest = "other"
 			}
-			h := scheduledGateway(t, nodes, func(node string, r *http.Request) (*http.Response, error) {
+			g := scheduled(t, nodes, func(node string, r *http.Request) (*http.Response, error) {
 				if node == "a" {
 					select {
 					case <-time.After(40 * time.Second):
@@ -127,6 +131,9 @@ func TestOnlyAnIdenticalModelStandsInForAUsersOwnOnASilentEngine(t *testing.T) {
 				}
 				return respond(200, `{"model":"m","response":"`+node+`","done":true}`+"\n", "Content-Type", "application/x-ndjson"), nil
 			})
+			agreeOn(g, "m", nodes[0].Models[0].Digest)
+			h := http.NewServeMux()
+			g.Register(h)
 
 			var clients sync.WaitGroup
 			for range 4 {

@@ -103,6 +103,14 @@ func engineDown(n *cluster.Node) *cluster.Node  { n.Engine.Condition = cluster.E
 func nodeDead(n *cluster.Node) *cluster.Node    { n.Condition = cluster.Dead; return n }
 func nodeDrained(n *cluster.Node) *cluster.Node { n.State = cluster.Drained; return n }
 
+// outdated makes a node's model a managed replica, which stands in for another version that the cluster has agreed on.
+func outdated(n *cluster.Node) *cluster.Node { n.Models[0].Placed = true; return n }
+
+// agreeOn sets the cluster's version of a model, whose source is the gateway's own node.
+func agreeOn(g *Gateway, name, digest string) {
+	g.deps.View().SetDesired(map[string]cluster.Desired{cluster.CanonicalModel(name): {Name: name, Digest: digest, Source: "a"}})
+}
+
 func nodeAsleep(n *cluster.Node) *cluster.Node {
 	n.Condition, n.Asleep, n.Sleep = cluster.Dead, true, &cluster.Sleep{WakeSeconds: 60}
 	return n
@@ -186,10 +194,11 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 		says         string
 	}{
 		{"the same digest", nodes{engineDown(m("a", "1")), m("b", "2"), m("c", "1")}, "", v1Chat, 200, "c", "", ""},
-		{"an engine that is down", nodes{engineDown(m("a", "1")), m("b", "2")}, "", v1Chat, 200, "b", "2 instead of 1", ""},
-		{"a drained node", nodes{nodeDrained(m("a", "1")), m("b", "2")}, "", v1Chat, 200, "b", "2 instead of 1", ""},
-		{"a dead node", nodes{withoutEngine("a"), nodeDead(m("b", "2")), m("c", "1")}, "", v1Chat, 200, "c", "1 instead of 2", ""},
-		{"a failed attempt", nodes{m("a", "1"), m("b", "2")}, "a", v1Chat, 200, "ab", "2 instead of 1", ""},
+		{"an engine that is down", nodes{engineDown(m("a", "1")), outdated(m("b", "2"))}, "", v1Chat, 200, "b", "2 instead of 1", ""},
+		{"a drained node", nodes{nodeDrained(m("a", "1")), outdated(m("b", "2"))}, "", v1Chat, 200, "b", "2 instead of 1", ""},
+		{"a dead node", nodes{withoutEngine("a"), nodeDead(m("b", "1")), outdated(m("c", "2"))}, "", v1Chat, 200, "c", "2 instead of 1", ""},
+		{"no original of another version", nodes{engineDown(m("a", "1")), m("b", "2")}, "", v1Chat, 503, "", "", "b has a different version"},
+		{"a failed attempt", nodes{m("a", "1"), outdated(m("b", "2"))}, "a", v1Chat, 200, "ab", "2 instead of 1", ""},
 		{"another kind", nodes{engineDown(m("a", "1")), serverWith("b", "vllm", 0, "m")}, "", v1Chat, 200, "b", "", ""},
 		{
 			"for a person's model",
@@ -197,14 +206,14 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 			"", v1Chat,
 			200, "b", "unknown instead of 1", "",
 		},
-		{"a description", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/api/show", 200, "b", "2 instead of 1", ""},
+		{"a description", nodes{engineDown(m("a", "1")), outdated(m("b", "2"))}, "", "/api/show", 200, "b", "2 instead of 1", ""},
 		{
 			"no embeddings",
-			nodes{engineDown(m("a", "1")), m("b", "2")},
+			nodes{engineDown(m("a", "1")), outdated(m("b", "2"))},
 			"", "/v1/embeddings", 503, "", "",
 			"'m' is on a, whose engine is down; b has a different version (2 instead of 1)",
 		},
-		{"no embeddings after a failure", nodes{m("a", "1"), m("b", "2")}, "a", "/v1/embeddings", 502, "aa", "", "b has a different version"},
+		{"no embeddings after a failure", nodes{m("a", "1"), outdated(m("b", "2"))}, "a", "/v1/embeddings", 502, "aa", "", "b has a different version"},
 		{
 			"no embeddings after a death",
 			nodes{withoutEngine("a"), nodeDead(m("b", "2")), m("c", "1")},
@@ -217,7 +226,7 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 			"", "/tokenize", 503, "", "",
 			"b has a different version",
 		},
-		{"no push", nodes{engineDown(m("a", "1")), m("b", "2")}, "", "/api/push", 503, "", "", "b has a different version"},
+		{"no push", nodes{engineDown(m("a", "1")), outdated(m("b", "2"))}, "", "/api/push", 503, "", "", "b has a different version"},
 		{
 			"nobody",
 			nodes{ollamaWith("a", "n", "3"), engineDown(m("b", "1")), nodeDead(m("c", "1"))},
@@ -228,6 +237,9 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h := newHolders(t, tc.nodes...)
+				if slices.ContainsFunc(h.g.deps.View().Replicas("m"), func(r cluster.Replica) bool { return r.Model.Placed }) {
+					agreeOn(h.g, "m", "1")
+				}
 				h.response = func(node string, r *http.Request) (*http.Response, error) {
 					if node == tc.fails {
 						return refusedDial(r)

@@ -254,6 +254,7 @@ func TestAModelIsCreatedOnTheEntryNodeIfThatCanRunIt(t *testing.T) {
 				asked += node
 				return respond(200, ""), nil
 			})
+			agreeOn(g, "copy", "6")
 			k := keeper{err: tc.err}
 			g.deps.Models = &k
 			mux := http.NewServeMux()
@@ -354,7 +355,8 @@ func TestAnotherNodesClientChangesNothingThatUsersHerePutThere(t *testing.T) {
 		refused                  bool
 	}{
 		"delete":                    {"DELETE", "/api/delete", `{"model":"M:latest"}`, "", true},
-		"delete the cluster's copy": {"DELETE", "/api/delete", `{"model":"spare"}`, "", false},
+		"delete the cluster's copy": {"DELETE", "/api/delete", `{"model":"spare"}`, "", true},
+		"copy over the cluster's":   {"POST", "/api/copy", `{"source":"m","destination":"spare"}`, "", true},
 		"copy over it":              {"POST", "/api/copy", `{"source":"spare","destination":"m"}`, "", true},
 		"copy over it, in capitals": {"POST", "/api/copy", `{"source":"spare","Destination":"m"}`, "", true},
 		"copy over it, said twice":  {"POST", "/api/copy", `{"source":"spare","destination":"x","destination":"m"}`, "", true},

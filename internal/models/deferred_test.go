@@ -1,7 +1,9 @@
 package models
 
 import (
+	"encoding/json"
 	"errors"
+	"maps"
 	"os"
 	"path/filepath"
 	"testing"
@@ -56,7 +58,7 @@ func TestTheLastNodePullsAndMakesModelsAndTheOthersGetThemWhenTheyAreBack(t *tes
 		}
 		b.holdsStill("other", other)
 		c.holdsStill("other", theirs)
-		for name, want := range map[string]string{"pulled": "asked", "other": "own", "made": "asked"} {
+		for name, want := range map[string]string{"pulled": "own", "other": "own", "made": "own"} {
 			if kind := b.kindOf(name); kind != want {
 				t.Errorf("the replica of %s is %q, want %q", name, kind, want)
 			}
@@ -130,16 +132,16 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 		nodes := g.follows()
 		a, b, c, d := nodes[0], nodes[1], nodes[2], nodes[3]
 		g.grants("a")
-		g.want("m", m)
+		must(t, b.pullHere("m"))
 		a.place("m", m)
-		b.place("m", m)
-		if err := d.pullHere("m"); err != nil {
-			t.Fatal(err)
-		}
+		d.place("m", m)
 		d.stop()
 		g.setCut(true)
-		if _, err := c.DeleteForMachine(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) {
-			t.Errorf("on a node that lacks the model: %v", err)
+		if _, err := c.DeleteForMachine(t.Context(), "m"); !errors.Is(err, cluster.ErrTheirs) {
+			t.Errorf("got %v on a node that lacks the model, want a refusal", err)
+		}
+		if _, err := b.DeleteForCluster(t.Context(), "m"); !errors.Is(err, cluster.ErrNoQuorum) {
+			t.Errorf("got %v for a deletion for the cluster, want it to need a quorum", err)
 		}
 		b.holdsStill("m", m)
 		if _, err := b.DeleteForMachine(t.Context(), "m"); err != nil {
@@ -147,9 +149,6 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 		}
 		if _, left := b.localModel("m:latest"); left {
 			t.Error("it is left on the entry node")
-		}
-		if kind := a.kindOf("m"); kind != "" {
-			t.Errorf("a node within reach keeps a replica that is %q", kind)
 		}
 		if listed := g.view(b.id).Replicas("m"); len(listed) > 0 {
 			t.Errorf("the entry node still lists the replica on %s", listed[0].Node.Name)
@@ -159,39 +158,39 @@ func TestADeletionWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 		g.open(d)
 		g.setCut(false)
 		g.lead(a)
-		until(t, "no replica is left", func() bool { return d.kindOf("m") == "" })
+		until(t, "no replica is left", func() bool { return a.kindOf("m")+d.kindOf("m") == "" })
 		if _, desired := g.agreed().DesiredModel("m"); desired {
 			t.Error("it is still wanted")
 		}
 	})
 }
 
-func TestASupersededOriginalDoesNotStopADeferredDeletion(t *testing.T) {
+func TestAnOriginalOfAnotherVersionDoesNotStopADeferredDeletion(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		n := g.start()
 		first := n[0].file("m", some(3000, 1), some(300, 2))
 		must(t, n[0].created("m", true))
 		n[1].hasSoon("m", first)
-		n[1].file("m", some(3000, 5), some(300, 6))
+		second := n[1].file("m", some(3000, 5), some(300, 6))
 		must(t, n[1].created("m", true))
 
 		g.setCut(true)
-		_, err := n[1].DeleteForMachine(t.Context(), "m")
+		_, err := n[0].DeleteForMachine(t.Context(), "m")
 		must(t, err)
 		g.setCut(false)
-		until(t, "nothing is left to agree on", func() bool { return len(n[1].allDeferred()) == 0 })
+		until(t, "nothing is left to agree on", func() bool { return len(n[0].allDeferred()) == 0 })
 
 		if w := g.agreed().Models["m:latest"]; w.Deleted == nil {
 			t.Errorf("got the agreement %+v, want a deletion", w)
 		}
-		n[0].holdsStill("m", first)
+		n[1].holdsStill("m", second)
 	})
 }
 
 func TestADeferredDeletionSparesWhatItsUserHasNotSeen(t *testing.T) {
 	for name, meanwhile := range map[string]func(n *member) error{
-		"a pull that changes no placement": func(n *member) error { return n.pullHere("m") },
+		"a pull for the cluster": func(n *member) error { return n.pull("m", 1) },
 		"a created model": func(n *member) error {
 			n.file("m", some(3000, 3), some(300, 4))
 			return n.created("m", true)
@@ -207,9 +206,9 @@ func TestADeferredDeletionSparesWhatItsUserHasNotSeen(t *testing.T) {
 				nodes := g.follows()
 				a, b := nodes[0], nodes[1]
 				g.grants("a")
-				g.want("m", m)
+				must(t, a.apply(t.Context(), cluster.Command{Place: &cluster.Place{Model: "m", Digest: &m.Model, Source: &b.id}}))
 				deletion := deferredChange{Deletes: true}
-				deletion.Place = cluster.Place{Model: "m", Digest: new(""), Seen: g.agreed().Models["m:latest"].Version}
+				deletion.Place = cluster.Place{Model: "m", Digest: &m.Model, Source: &b.id, Seen: g.agreed().Models["m:latest"].Version}
 
 				if err := meanwhile(a); err != nil {
 					t.Fatal(err)
@@ -244,4 +243,23 @@ func TestAPullThatAnEarlierReleaseHasDeferredStaysTheMachinesOwn(t *testing.T) {
 			t.Errorf("the replica is %q, want own", kind)
 		}
 	})
+}
+
+func TestADeferredChangeOfAnEarlierReleaseSpeaksForWhomItDidThen(t *testing.T) {
+	all := map[string]deferredChange{}
+	saved := `{"pulled":{"place":{"digest":"1"},"adopts":true},"deleted":{"place":{"digest":""},"deletes":true},` +
+		`"current":{"place":{"digest":"1","source":""}},"damaged":{"deletes":true}}`
+	must(t, json.Unmarshal([]byte(saved), &all))
+	migrateDeferred(all, "self")
+
+	got := map[string]cluster.NodeID{}
+	for key, change := range all {
+		got[key] = change.speaksFor()
+	}
+	if want := (map[string]cluster.NodeID{"pulled": "self", "deleted": "", "current": ""}); !maps.Equal(got, want) {
+		t.Errorf("got the speakers %q, want %q", got, want)
+	}
+	if all["pulled"].Adopts {
+		t.Error("got a pulled model that becomes a managed replica, want an original")
+	}
 }

@@ -147,6 +147,7 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 			}
 			got, _ := g.agreed().DesiredModel("mine")
 			step.want.Name, step.want.Digest, step.want.Version, step.want.Made = got.Name, got.Digest, got.Version, true
+			step.want.Source, step.want.Stays, step.want.Counted = "a", true, true
 			if diff := cmp.Diff(step.want, got); diff != "" {
 				t.Errorf("%s: %s", step.name, diff)
 			}
@@ -327,7 +328,7 @@ func TestWhatIsPulledAgainIsNotTheJobThatIsBeingDeleted(t *testing.T) {
 		done := make(chan error, 1)
 		go func() { done <- n.pull("m", 1) }()
 		until(t, "a transfer", func() bool { all := n.Transfers(); return len(all) == 1 && all[0].Have > 0 })
-		if _, err := n.DeleteForMachine(t.Context(), "M:latest"); err != nil {
+		if _, err := n.DeleteForCluster(t.Context(), "M:latest"); err != nil {
 			t.Fatal(err)
 		}
 		if err := <-done; err == nil || !strings.Contains(err.Error(), errDeleted.Error()) {

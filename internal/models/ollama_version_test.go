@@ -34,7 +34,7 @@ func TestAnUpdateKeepsTheOldVersionOnAnOllamaThatIsTooOld(t *testing.T) {
 					t.Fatal(err)
 				}
 				after := g.publishForNewOllama("m")
-				warning, err := nodes[entry].pullWarning("m")
+				warning, err := nodes[entry].pullAs(t.Context(), cluster.Caller{Unaddressed: true}, Request{Here: true}, "m")
 				if err != nil || !strings.Contains(warning, "requires Ollama 0.40.0 or newer: upgrade Ollama on old (0.33.0)") {
 					t.Errorf("%q, %v", warning, err)
 				}

@@ -10,8 +10,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// withRecordOf070 returns a node whose model has the mark Asked and nothing else, as 0.7.0 left a pulled model and an updated original.
-func withRecordOf070(t *testing.T) (*member, manifest.Manifest) {
+// withAgreedOriginal returns a node that has an original of the version on which the cluster has agreed.
+func withAgreedOriginal(t *testing.T) (*member, manifest.Manifest) {
 	g := newGroup(t, "a")
 	m := g.publish("m", some(3000, 1), some(300, 2))
 	n := g.follows()[0]
@@ -31,11 +31,10 @@ func (g *group) forget(name string) {
 	}
 }
 
-func TestAReplicaThatMayBeAnOriginalIsDeletedOnlyOnConfirmation(t *testing.T) {
+func TestAnOriginalIsDeletedOnlyOnConfirmation(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		n, m := withRecordOf070(t)
+		n, m := withAgreedOriginal(t)
 
-		// This is what a node of 0.7.0 sends for a plain deletion without a quorum.
 		if err := n.discardUnlessChanged(t.Context(), discarding{Name: "m", Digest: m.Model}); err == nil {
 			t.Error("got no error for an unconfirmed discard, want a refusal")
 		}
@@ -56,7 +55,7 @@ func TestAReplicaThatMayBeAnOriginalIsDeletedOnlyOnConfirmation(t *testing.T) {
 
 func TestADeletionElsewhereDoesNotEndTheRepairOfAnOriginal(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		n, m := withRecordOf070(t)
+		n, m := withAgreedOriginal(t)
 		if err := n.setDeleted([]FetchRequest{{Name: "m", Digest: m.Model}}); err != nil {
 			t.Fatal(err)
 		}
@@ -75,7 +74,11 @@ func TestADeletionElsewhereDoesNotEndTheRepairOfAnOriginal(t *testing.T) {
 
 func TestADeletionSucceedsAlthoughItCannotBeRecorded(t *testing.T) {
 	simulate(t, func(t *testing.T) {
-		n, _ := withRecordOf070(t)
+		g := newGroup(t, "a")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		n := g.follows()[0]
+		g.want("m", m)
+		n.place("m", m)
 		records := filepath.Join(n.data, spoolDir, "placed.json")
 		if err := os.Remove(records); err != nil {
 			t.Fatal(err)

@@ -3,7 +3,7 @@ package models
 import (
 	"bytes"
 	"context"
-	"fmt"
+	"errors"
 	"maps"
 	"os"
 	"path/filepath"
@@ -287,22 +287,18 @@ func TestWhatWasAgreedBeforeAReplicaWasPlacedDecidesNothingAboutIt(t *testing.T)
 	})
 }
 
-func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
+func TestADeletionAtTheSourceRemovesTheManagedReplicasAndNoOtherVersion(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c", "d")
 		m := g.publish("m", some(3000, 1), some(300, 2))
 		nodes := g.follows()
 		a, b, c, d := nodes[0], nodes[1], nodes[2], nodes[3]
 		g.grants("a")
+		must(t, a.pullHere("m"))
+		b.place("m", m)
+		d.place("m", m)
 		own := c.file("m", some(3000, 7), some(300, 8)) // by plain Ollama
 		c.refresh(t.Context())
-		g.want("m", m)
-		for _, n := range []*member{a, b, d} {
-			n.place("m", m)
-		}
-		if err := b.pullHere("m"); err != nil { // that does not protect it from a deletion
-			t.Fatal(err)
-		}
 		g.mu.Lock()
 		d.dead = true
 		g.mu.Unlock()
@@ -323,8 +319,9 @@ func TestADeletionRemovesTheManagedReplicasAndTheEntryNodesOwn(t *testing.T) {
 		until(t, "the one that was away has deleted it", func() bool { _, left := d.localModel("m:latest"); return !left })
 
 		// What only others have stays, and whoever asks is told so.
-		if _, err := a.DeleteForMachine(t.Context(), "m"); err == nil || err.Error() != "model 'm' stays on c, where it is an original: run `ollama rm m` there, or `ollamamax rm m --everywhere`" {
-			t.Error(err)
+		const want = "model 'm' is not on this machine, and stays on c: run `ollama rm m` there, or `ollamamax rm m --everywhere`"
+		if _, err := a.DeleteForMachine(t.Context(), "m"); err == nil || err.Error() != want {
+			t.Errorf("got %v, want %s", err, want)
 		}
 		c.holdsStill("m", own)
 		if kept, err := c.DeleteForMachine(t.Context(), "m"); err != nil || len(kept) > 0 {
@@ -375,40 +372,26 @@ func TestWhatAnotherNodesClientMadeStaysUntilAUserDeletesIt(t *testing.T) {
 	})
 }
 
-func TestADeletionOfAnotherVersionSparesOnlyTheLastReplicasOfACreatedModel(t *testing.T) {
-	for _, created := range []bool{false, true} {
-		t.Run(fmt.Sprint("created ", created), func(t *testing.T) {
-			simulate(t, func(t *testing.T) {
-				g := newGroup(t, "a", "b")
-				m := g.publish("m", some(3000, 1), some(300, 2))
-				nodes := g.follows()
-				a, b := nodes[0], nodes[1]
-				g.grants("a")
-				place := cluster.Place{Model: "m", Digest: &m.Model, Made: created}
-				if err := g.apply(t.Context(), cluster.Command{At: time.Now(), Place: &place}); err != nil {
-					t.Fatal(err)
-				}
-				a.place("m", m)
-				b.file("m", some(3000, 3), some(300, 4))
-				b.refresh(t.Context())
-				if kept, err := b.DeleteForMachine(t.Context(), "m"); err != nil || slices.Equal(kept, []string{"a"}) != created {
-					t.Errorf("kept on %v: %v", kept, err)
-				}
-				if _, left := b.localModel("m:latest"); left {
-					t.Error("the user's replica is left")
-				}
-				if created {
-					a.holdsStill("m", m)
-					if kept, err := b.DeleteForMachine(t.Context(), "m"); err != nil || len(kept) > 0 { // it means the cluster's now
-						t.Errorf("kept on %v: %v", kept, err)
-					}
-				}
-				if _, left := a.localModel("m:latest"); left {
-					t.Error("the cluster's replica is left")
-				}
-			})
-		})
-	}
+func TestDeletingAnOriginalOfAnotherVersionSparesTheClustersReplicas(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		m := g.publish("m", some(3000, 1), some(300, 2))
+		nodes := g.follows()
+		a, b := nodes[0], nodes[1]
+		g.grants("a")
+		g.want("m", m)
+		a.place("m", m)
+		b.file("m", some(3000, 3), some(300, 4))
+		b.refresh(t.Context())
+
+		if kept, err := b.DeleteForMachine(t.Context(), "m"); err != nil || !slices.Equal(kept, []string{"a"}) || b.kindOf("m") != "" {
+			t.Errorf("got %v, and the model stays on %v, want it only on a", err, kept)
+		}
+		a.holdsStill("m", m)
+		if kept, err := b.DeleteForCluster(t.Context(), "m"); err != nil || len(kept) > 0 || a.kindOf("m") != "" {
+			t.Errorf("got %v, and the model stays on %v after a deletion for the cluster, want it nowhere", err, kept)
+		}
+	})
 }
 
 func TestWhatWasCreatedThroughAnotherNodeFollowsTheNextCreate(t *testing.T) {
@@ -478,8 +461,8 @@ func TestAPullChangesTheAskedMachinesModelAndNobodyElses(t *testing.T) {
 		nodes[1].hasSoon("m", newer)
 		nodes[0].holdsStill("m", old)
 		nodes[2].holdsStill("m", old)
-		if kind := nodes[1].kindOf("m"); kind != "asked" {
-			t.Errorf("the pulled replica is %q, want asked", kind)
+		if kind := nodes[1].kindOf("m"); kind != "own" {
+			t.Errorf("the pulled replica is %q, want own", kind)
 		}
 	})
 }
@@ -490,10 +473,7 @@ func TestAPullElsewhereKeepsTheReplicasOfACreatedModel(t *testing.T) {
 		nodes := g.start()
 		a, b, c := nodes[0], nodes[1], nodes[2]
 		made := a.file("coder", some(3000, 1), some(300, 2))
-		a.refresh(t.Context())
-		if err := a.created("coder", true); err != nil {
-			t.Fatal(err)
-		}
+		must(t, a.created("coder", true))
 		with, without := b, c
 		until(t, "a copy", func() bool {
 			if c.has("coder", made) == nil {
@@ -502,23 +482,19 @@ func TestAPullElsewhereKeepsTheReplicasOfACreatedModel(t *testing.T) {
 			return with.has("coder", made) == nil
 		})
 		pulled := g.publish("coder", some(3000, 5), some(300, 6))
-		if err := without.pull("coder", 2); err == nil || !strings.Contains(err.Error(), "that a user created") {
-			t.Errorf("a pull to several nodes: %v", err)
+		if err := without.pull("coder", 2); !errors.Is(err, cluster.ErrTheirs) {
+			t.Errorf("got %v for a pull to several nodes, want a refusal", err)
 		}
 
-		// As with Ollama alone, each pull replaces the model on its own machine, even the original.
-		for _, n := range []*member{without, a} {
-			warning, err := n.pullWarning("coder")
-			if err != nil || !strings.Contains(warning, string(with.id)+", because a user created it") {
-				t.Errorf("a pull on %s: %q, %v", n.id, warning, err)
-			}
-			n.hasSoon("coder", pulled)
+		// As with Ollama alone, the pull puts the registry's model on its own machine.
+		warning, err := without.pullWarning("coder")
+		if want := "stays on a, " + string(with.id); err != nil || !strings.Contains(warning, want) {
+			t.Errorf("got %v and the warning %q, want it to contain %q", err, warning, want)
 		}
-		if err := with.pullHere("coder"); err == nil || !strings.Contains(err.Error(), "the last replica") {
-			t.Errorf("a pull in the place of the last copy: %v", err)
-		}
+		without.hasSoon("coder", pulled)
 
 		time.Sleep(time.Minute)
+		a.holdsStill("coder", made)
 		with.holdsStill("coder", made)
 		if w, _ := g.agreed().DesiredModel("coder"); w.Digest != made.Model {
 			t.Error("the name means another model to the cluster now")

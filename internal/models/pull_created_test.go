@@ -2,7 +2,6 @@ package models
 
 import (
 	"errors"
-	"strings"
 	"testing"
 	"time"
 
@@ -44,14 +43,13 @@ func TestUpdateYesSparesACreatedModelWhoseOriginalIsGone(t *testing.T) {
 		must(t, n[0].created("m", true))
 		n[1].hasSoon("m", work)
 		g.publish("m", some(3000, 3), some(300, 4))
-		must(t, n[0].pullHere("m"))
-		n[1].holdsStill("m", work)
+		n[0].engineDoesDelete("m")
 		n[0].updateAll()
 		n[1].holdsStill("m", work)
 	})
 }
 
-func TestUpdateYesSparesASupersededOriginal(t *testing.T) {
+func TestUpdateYesSparesACreatedOriginal(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		n := g.start()
@@ -83,7 +81,7 @@ func TestTheWebUIsPullSparesACreatedModel(t *testing.T) {
 	})
 }
 
-func TestAPullSparesTheLastLivingReplicaOfACreatedModel(t *testing.T) {
+func TestAPullOverTheReplicaOfACreatedModelSparesItsOriginalThatIsOff(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		n := g.start()
@@ -91,11 +89,13 @@ func TestAPullSparesTheLastLivingReplicaOfACreatedModel(t *testing.T) {
 		must(t, n[1].created("m", true))
 		n[0].hasSoon("m", work)
 		n[1].stop()
-		g.publish("m", some(3000, 3), some(300, 4))
-		if err := n[0].pullHere("m"); err == nil || !strings.Contains(err.Error(), "the last replica") {
-			t.Errorf("the pull ends with %v, want a refusal", err)
-		}
-		n[0].holdsStill("m", work)
+		pulled := g.publish("m", some(3000, 3), some(300, 4))
+		must(t, n[0].pullHere("m"))
+
+		g.open(n[1])
+		time.Sleep(time.Minute)
+		n[0].holdsStill("m", pulled)
+		n[1].holdsStill("m", work)
 	})
 }
 
@@ -116,21 +116,21 @@ func TestAPullOfAnotherMachinesOwnWorkIsProtected(t *testing.T) {
 	})
 }
 
-func TestAPullWithoutARegistrySparesASupersededOriginal(t *testing.T) {
+func TestAPullWithoutARegistrySparesAnOriginalOfAnotherVersion(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		n := g.start()
 		first := n[0].file("m", some(3000, 1), some(300, 2))
 		must(t, n[0].created("m", true))
 		n[1].hasSoon("m", first)
-		n[1].file("m", some(3000, 5), some(300, 6))
+		second := n[1].file("m", some(3000, 5), some(300, 6))
 		must(t, n[1].created("m", true))
 		time.Sleep(time.Minute)
 
-		if err := n[0].pullHere("m"); err == nil {
+		if err := n[1].pullHere("m"); err == nil {
 			t.Error("the pull succeeds, want an error as from Ollama alone")
 		}
-		n[0].holdsStill("m", first)
+		n[1].holdsStill("m", second)
 	})
 }
 
@@ -139,7 +139,7 @@ func TestAModelWithAParentCountsAsCreatedUnlessTheRegistryServesItsFiles(t *test
 		"update": (*member).updateAll,
 		"pull": func(n *member) {
 			for _, model := range []string{"library", "mine"} {
-				_ = n.Pull(n.g.t.Context(), Request{Name: model, OpenPlacement: true}, func([]byte) error { return nil })
+				_, _ = n.pullAs(n.g.t.Context(), cluster.Caller{Role: cluster.RoleOperator}, Request{OpenPlacement: true}, model)
 			}
 		},
 	} {

@@ -63,8 +63,8 @@ func TestTheRecordsOfReplicasAreSavedWhenTheDiskWorksAgain(t *testing.T) {
 
 		a.stop()
 		g.open(a)
-		if kind := a.kindOf("m"); kind != "asked" {
-			t.Errorf("after a restart the replica is %q, want asked", kind)
+		if kind := a.kindOf("m"); kind != "own" {
+			t.Errorf("after a restart the replica is %q, want own", kind)
 		}
 	})
 }

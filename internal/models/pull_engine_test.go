@@ -96,7 +96,7 @@ func TestTheEnginePullsWhatTheClusterCannotAndTheClusterCopiesIt(t *testing.T) {
 							held, _ := all[0].list(t.Context())
 							return len(held) == 1 && len(all[0].Transfers())+len(all[1].Transfers()) == 0
 						})
-						until(t, "that the replica counts as asked for", func() bool { return all[0].kindOf("m") == "asked" })
+						until(t, "an original only after `ollama pull`", func() bool { return (all[0].kindOf("m") == "spare") == detach })
 					}
 				})
 			})

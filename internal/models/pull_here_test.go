@@ -34,8 +34,8 @@ func TestTheEntryNodesOllamaDownloadsUnlessAMemberHasTheFiles(t *testing.T) {
 			if err := n.pullHere("m"); err != nil {
 				t.Fatal(err)
 			}
-			if kind := n.kindOf("m"); kind != "asked" {
-				t.Errorf("the replica on %s is %q, want asked", n.id, kind)
+			if kind := n.kindOf("m"); kind != "own" {
+				t.Errorf("the replica on %s is %q, want own", n.id, kind)
 			}
 		}
 		if err := g.once(m); err != nil || byOthers.Load() > 0 {
@@ -47,20 +47,20 @@ func TestTheEntryNodesOllamaDownloadsUnlessAMemberHasTheFiles(t *testing.T) {
 			n.holdsStill("m", m)
 		}
 		if err := nodes[1].Remove(t.Context(), "m", m.Model); err == nil {
-			t.Error("a leader of 0.6.0 can remove the replica as a surplus")
+			t.Error("the leader can remove an original as a surplus")
 		}
 
 		newer := g.publish("m", some(3000, 3), some(300, 4))
 		if err := nodes[2].pullHere("m"); err != nil {
 			t.Fatal(err)
 		}
-		for _, n := range nodes {
-			n.hasSoon("m", newer)
-		}
+		nodes[2].hasSoon("m", newer)
+		nodes[0].holdsStill("m", m)
+		nodes[1].holdsStill("m", m)
 	})
 }
 
-func TestAPullThatChangesNothingLeavesAMachinesOwnModelAlone(t *testing.T) {
+func TestAPullOfAMachinesOwnVersionKeepsItAnOriginalAndReplicatesIt(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
 		blobs := [][]byte{some(3000, 1), some(300, 2)}
@@ -68,14 +68,13 @@ func TestAPullThatChangesNothingLeavesAMachinesOwnModelAlone(t *testing.T) {
 		nodes := g.start()
 		nodes[0].file("m", blobs...)
 		nodes[0].refresh(t.Context())
-		version := g.agreed().Version
 
 		if err := nodes[0].pullHere("m"); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(time.Minute)
-		if a, b := nodes[0].kindOf("m"), nodes[1].kindOf("m"); a != "own" || b != "" || g.agreed().Version != version {
-			t.Errorf("the replicas are %q and %q, and the State went from %d to %d", a, b, version, g.agreed().Version)
+		if a, b := nodes[0].kindOf("m"), nodes[1].kindOf("m"); a != "own" || b != "spare" {
+			t.Errorf("got the replicas %q and %q, want own and spare", a, b)
 		}
 	})
 }
@@ -182,8 +181,8 @@ func TestANoOpPullWithoutAQuorumChangesNothing(t *testing.T) {
 		n := g.start()
 		a, b := n[0], n[1]
 		m := g.publish("m", some(3000, 1), some(300, 2))
-		must(t, b.pullHere("m"))
-		a.hasSoon("m", m)
+		must(t, a.pullHere("m"))
+		b.hasSoon("m", m)
 		g.setCut(true)
 		must(t, b.pullHere("m"))
 		b.stop()
@@ -192,7 +191,10 @@ func TestANoOpPullWithoutAQuorumChangesNothing(t *testing.T) {
 		must(t, a.pullHere("m"))
 		g.open(b)
 		time.Sleep(time.Minute)
-		b.holdsStill("m", newer)
+		b.holdsStill("m", m)
+		if got, _ := g.agreed().DesiredModel("m"); got.Digest != newer.Model || got.Source != a.id {
+			t.Errorf("got the agreement %+v, want the source's newer version", got)
+		}
 	})
 }
 

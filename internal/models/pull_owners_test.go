@@ -2,9 +2,8 @@ package models
 
 import (
 	"context"
+	"errors"
 	"net/http"
-	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -18,13 +17,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
-// pullWays are the pulls that keep an original.
+// pullWays are an operator's pulls for the cluster.
 var pullWays = map[string]struct {
 	caller  cluster.Caller
 	request Request
 }{
-	"ollamamax pull": {request: Request{OpenPlacement: true}},
-	"connect":        {caller: cluster.Caller{Unaddressed: true}, request: Request{Here: true}},
+	"ollamamax pull": {caller: cluster.Caller{Role: cluster.RoleOperator}, request: Request{OpenPlacement: true}},
+	"connect":        {caller: cluster.Caller{Role: cluster.RoleOperator, Unaddressed: true}, request: Request{Here: true}},
 }
 
 // pullAs returns the output of a pull.
@@ -63,16 +62,6 @@ func (n *member) expectNames(want ...string) {
 	}
 }
 
-// withdraw deletes a model's files from the registry.
-func (g *group) withdraw(model manifest.Manifest) {
-	g.t.Helper()
-	for _, b := range model.Blobs {
-		if err := os.RemoveAll(filepath.Join(g.registryDir, "blobs", "sha256-"+b.Digest)); err != nil {
-			g.t.Fatal(err)
-		}
-	}
-}
-
 // eachPullWay runs a test for each way to pull.
 func eachPullWay(t *testing.T, test func(t *testing.T, pull func(n *member, name string) (string, error))) {
 	for name, way := range pullWays {
@@ -86,7 +75,7 @@ func eachPullWay(t *testing.T, test func(t *testing.T, pull func(n *member, name
 	}
 }
 
-func TestAPullThatReplacesNothingLeavesNoKeptTag(t *testing.T) {
+func TestAPullForTheClusterSparesAnOriginalIfTheRegistryFails(t *testing.T) {
 	for registry, faults := range map[string]registrytest.Faults{
 		"lacks the name":    {},
 		"is down":           {Status: http.StatusBadGateway},
@@ -111,13 +100,13 @@ func TestAPullThatReplacesNothingLeavesNoKeptTag(t *testing.T) {
 	}
 }
 
-func TestAnOriginalIsKeptIfTheRegistryFailsToConfirmIt(t *testing.T) {
+func TestAPullForTheClusterReplacesAnOriginalOnlyIfTheRegistryConfirmsItsFiles(t *testing.T) {
 	for _, confirms := range []bool{true, false} {
 		t.Run(map[bool]string{true: "confirmed", false: "no response"}[confirms], func(t *testing.T) {
 			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
 				g := newGroup(t, "a", "b")
 				old := g.publish("m", some(2000, 7), some(200, 8))
-				g.publish("m", some(3000, 1), some(300, 2))
+				latest := g.publish("m", some(3000, 1), some(300, 2))
 				hangs := func(_ http.ResponseWriter, r *http.Request, _ bool) bool {
 					if confirms || !strings.HasSuffix(r.URL.Path, old.Blobs[0].Digest) {
 						return false
@@ -127,64 +116,64 @@ func TestAnOriginalIsKeptIfTheRegistryFailsToConfirmIt(t *testing.T) {
 				}
 				n := g.guarded(hangs, func(n *member) { n.file("m", some(2000, 7), some(200, 8)) })[0]
 
-				if _, err := pull(n, "m"); err != nil {
-					t.Fatal(err)
-				}
+				want, wantErr := old, cluster.ErrTheirs
 				if confirms {
-					n.expectNames("m:latest")
-				} else {
-					n.holdsStill("m:latest-original", old)
+					want, wantErr = latest, nil
 				}
+				if _, err := pull(n, "m"); !errors.Is(err, wantErr) {
+					t.Errorf("got %v, want %v", err, wantErr)
+				}
+				n.hasSoon("m", want)
 			})
 		})
 	}
 }
 
-func TestAPullKeepsAnOriginalInAClusterOfOneNode(t *testing.T) {
-	eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
-		g := newGroup(t, "a")
-		latest := g.publish("m", some(3000, 1), some(300, 2))
-		var original manifest.Manifest
-		n := g.start(func(n *member) { original = n.file("m", some(2000, 7), some(200, 8)) })[0]
-
-		if _, err := pull(n, "m"); err != nil {
-			t.Fatal(err)
-		}
-		n.holdsStill("m", latest)
-		n.holdsStill("m:latest-original", original)
-	})
-}
-
-func TestACancelledPullLeavesNoKeptTag(t *testing.T) {
-	for name, tc := range map[string]struct {
-		caller  cluster.Caller
-		request Request
-	}{
-		"ollamamax pull": pullWays["ollamamax pull"],
-		"connect":        pullWays["connect"],
-		"the web UI":     {request: Request{OpenPlacement: true, Detach: true}},
+func TestAPullForTheClusterSparesAnImportedModel(t *testing.T) {
+	for setUp, prepare := range map[string]func(*member){
+		"as usual":         func(*member) {},
+		"on a manual node": func(n *member) { setManual(n.Models, true) },
+		"without a quorum": func(n *member) { n.g.setCut(true) },
 	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T) {
+		t.Run(setUp, func(t *testing.T) {
+			eachPullWay(t, func(t *testing.T, pull func(*member, string) (string, error)) {
 				n, original := withOriginal(t, "m")
-				n.g.publish("m", some(30000, 1), some(300, 2))
-				n.g.registry.Set(registrytest.Faults{BytesPerSecond: 200})
-				var pulling sync.WaitGroup
-				pulling.Go(func() { _, _ = n.pullAs(t.Context(), tc.caller, tc.request, "m") })
+				prepare(n)
+				n.g.publish("m", some(3000, 1), some(300, 2))
 
-				time.Sleep(20 * time.Second)
-				n.expectNames("m:latest", "m:latest-original")
-				if err := n.CancelPull(t.Context(), "m"); err != nil {
-					t.Fatal(err)
+				if _, err := pull(n, "m"); !errors.Is(err, cluster.ErrTheirs) {
+					t.Errorf("got %v, want a refusal", err)
 				}
-				pulling.Wait()
-
-				time.Sleep(4 * time.Minute)
-				if held, _ := n.localModel("m:latest"); held.Digest != original.Model {
-					t.Errorf("got the version %.8q, want the original %.8q", held.Digest, original.Model)
-				}
-				n.expectNames("m:latest")
+				time.Sleep(time.Minute)
+				n.holdsStill("m", original)
+				n.g.members["b"].expectNames()
 			})
 		})
 	}
+}
+
+func TestACancelledPullGivesAModelBackToItsSource(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a", "b")
+		n := g.start()
+		old := g.publish("m", some(3000, 1), some(300, 2))
+		must(t, n[0].pullHere("m"))
+		n[1].hasSoon("m", old)
+		g.publish("m", some(30000, 3), some(300, 4))
+		g.registry.Set(registrytest.Faults{BytesPerSecond: 200})
+		way := pullWays["ollamamax pull"]
+		var pulling sync.WaitGroup
+		pulling.Go(func() { _, _ = n[1].pullAs(t.Context(), way.caller, way.request, "m") })
+
+		time.Sleep(20 * time.Second)
+		must(t, n[1].CancelPull(t.Context(), "m"))
+		pulling.Wait()
+		time.Sleep(4 * time.Minute)
+		if got, _ := g.agreed().DesiredModel("m"); got.Digest != old.Model || got.Source != "a" || got.Stays || len(got.Replaces) > 0 {
+			t.Errorf("got the agreement %+v, want the old version with the source a, which takes its replicas along", got)
+		}
+		if held, _ := n[0].localModel("m:latest"); held.Digest != old.Model {
+			t.Errorf("got the version %.8q, want the original %.8q", held.Digest, old.Model)
+		}
+	})
 }

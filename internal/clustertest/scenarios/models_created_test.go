@@ -101,21 +101,6 @@ func TestADeletionWhileOllamaIsDownLeavesAnotherMachinesCreatedModel(t *testing.
 	})
 }
 
-func TestAPullForTheClusterReplacesTheEntryNodesUnmarkedModel(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		n := startWithRegistry(t, c, 2, clustertest.Only("a", func(s *clustertest.Setup) {
-			if _, err := enginetest.WriteModel(s.Engine.Folder, "m", 1<<20, 9); err != nil {
-				t.Fatal(err)
-			}
-		}))
-		old := digestOn(n[0], "m")
-		typeAndRest(t, n[0], "/api/v1/models/m/download", `{}`)
-		if got, want := digestOn(n[0], "m"), digestOn(n[1], "m"); got == old || got != want {
-			t.Errorf("the entry node went from %.8q to %.8q, want the registry's %.8q", old, got, want)
-		}
-	})
-}
-
 func TestACreateThatChangesNothingHereChangesNothingElsewhere(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := startWithRegistry(t, c, 3, func(s *clustertest.Setup) { s.Config.Models.Replicas = 3 })

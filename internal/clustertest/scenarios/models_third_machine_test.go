@@ -37,7 +37,7 @@ func TestAPinnedReplicaOutlivesAPullOnAThirdMachineUntilItIsUnloaded(t *testing.
 				}
 				h.pull(third)
 				h.wantOn("abc")
-				if got, want := digestOn(user, "m"), digestOn(third, "m"); got != want {
+				if got, want := digestOn(user, "m"), digestOn(h.a, "m"); got != want {
 					h.Errorf("got the version %.8s on the machine that uses the model, want %.8s", got, want)
 				}
 				if len(user.View().SelfNode().Loaded) == 0 {

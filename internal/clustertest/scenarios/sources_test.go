@@ -44,6 +44,9 @@ const (
 	downloadPath  = "/api/v1/models/m/download"
 	placementPath = "/api/v1/models/m/placement"
 	pullBody      = `{"model":"m","stream":false}`
+
+	// idleNews is the time in which an idle cluster acts on a change that was made directly in Ollama.
+	idleNews = 90 * time.Second
 )
 
 func (h sourcesHouse) must(err error) {
@@ -91,7 +94,7 @@ func manifestOn(n *clustertest.Node) string {
 // want checks the model stores once the cluster has had time to act. In "a:v1* b:v1", a has an original, and b a managed replica.
 func (h sourcesHouse) want(want string) {
 	h.Helper()
-	time.Sleep(time.Minute)
+	time.Sleep(idleNews)
 	if got := h.stores(); got != want {
 		h.Fatalf("got the replicas %q, want %q", got, want)
 	}
