@@ -57,7 +57,7 @@ func TestAManualNodeReportsACorruptedModelAndLeavesItAlone(t *testing.T) {
 		model := own.put("m", weights, []byte("{}"))
 		own.flip(manifest.DigestOf(weights))
 		w.node("a", intact, t.TempDir(), nil)
-		n := w.node("b", own, t.TempDir(), nil, func(c *Config) { c.Manual = true })
+		n := w.replicaNode("b", own, t.TempDir(), nil, func(c *Config) { c.Manual = true })
 
 		time.Sleep(30 * time.Minute)
 		if got, isReported := own.log(), n.Published().Damaged[model]; len(got) > 0 || !isReported {

@@ -171,13 +171,13 @@ func TestAPullOfAnAliasIsAPullOfItsModel(t *testing.T) {
 		pull(a, "small", digest, "a: own, b: replicated")
 		pull(b, "chat", digest, "a: own, b: own")
 
-		// Without the only voter, a new version is the machine's own until the cluster can agree on it.
+		// Without the only voter, a new version still comes to the machine itself.
 		a.Kill()
 		time.Sleep(time.Minute)
 		digest = publish(4)
 		pull(b, "chat", digest, "b: own")
 		a.Restart()
 		time.Sleep(time.Minute)
-		pull(a, "chat", digest, "a: own, b: own")
+		pull(a, "small", digest, "a: own, b: own")
 	})
 }

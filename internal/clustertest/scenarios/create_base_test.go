@@ -144,7 +144,7 @@ func TestABaseIsNoReplicaAndStaysUntilItsLastCommandEnds(t *testing.T) {
 	})
 }
 
-func TestOllamaRunIsNotMadeToPullAModelWhoseNodeIsOff(t *testing.T) {
+func TestOllamaRunIsNotMadeToPullACreatedModelWhoseNodeIsOff(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		entry, holder := startBesideBase(t, c)
 		typeAndRest(t, holder, "/api/create", createFromM)
@@ -152,7 +152,7 @@ func TestOllamaRunIsNotMadeToPullAModelWhoseNodeIsOff(t *testing.T) {
 
 		for _, pause := range []time.Duration{10 * time.Second, 20 * time.Minute} {
 			time.Sleep(pause)
-			if r := entry.Ask("POST", "/api/show", `{"model":"m"}`, "User-Agent", "ollama/0.40.4"); r.Status == http.StatusNotFound {
+			if r := entry.Ask("POST", "/api/show", `{"model":"mine"}`, "User-Agent", "ollama/0.40.4"); r.Status == http.StatusNotFound {
 				t.Errorf("after %v, /api/show gets %v, want no 404", pause, r)
 			}
 		}

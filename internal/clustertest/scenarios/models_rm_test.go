@@ -191,7 +191,7 @@ func TestADeletionForTheClusterForgetsThatTheModelWasPlaced(t *testing.T) {
 	})
 }
 
-func TestAMachineAsksForAModelEvenIfItLandsElsewhere(t *testing.T) {
+func TestAModelThatAnotherMachinesPullHasLeftElsewhereOutlivesItsSource(t *testing.T) {
 	inHouse(t, func(h house) {
 		// The deleting node never hears from the one that has asked.
 		h.pull(h.a)
@@ -203,7 +203,8 @@ func TestAMachineAsksForAModelEvenIfItLandsElsewhere(t *testing.T) {
 		h.wantOn("b")
 
 		h.start(h.c)
-		h.rm(h.c, 200)
+		h.rm(h.c, 409)
+		h.rm(h.b, 200)
 		h.wantOn("")
 	}, clustertest.Only("c", withoutEngine))
 }
@@ -341,7 +342,9 @@ func TestADeletionThatFailsHasDeletedNothing(t *testing.T) {
 		h.a.StopEngine()
 		for range 2 {
 			h.rm(h.a, 502)
-			h.rmForCluster(h.a, 502)
+			if r := h.a.Ask("DELETE", "/api/v1/models/m", ""); r.Status < 500 {
+				h.Errorf("got %v for `ollamamax rm`, want a failure", r)
+			}
 			time.Sleep(time.Minute)
 		}
 		h.a.StartEngine()

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
@@ -371,7 +372,7 @@ func TestASourceThatLosesItsModelStoreGetsItsOriginalBack(t *testing.T) {
 		h.pull(h.a)
 		h.powerOff(h.a)
 		h.must(os.RemoveAll(h.a.Config.Engine.ModelsDir))
-		h.must(os.Mkdir(h.a.Config.Engine.ModelsDir, 0o700))
+		h.must(os.MkdirAll(filepath.Join(h.a.Config.Engine.ModelsDir, "blobs"), 0o700))
 		h.start(h.a)
 		time.Sleep(15 * time.Minute)
 		h.want("a:v1* b:v1 c:v1")
@@ -474,6 +475,21 @@ func TestACallerWithoutAKeyChangesNoOtherMachinesOriginal(t *testing.T) {
 	})
 }
 
+func TestACallerWithoutAKeyCountsAsAnOperatorIfTheOwnerHasSaidSo(t *testing.T) {
+	for _, mode := range []string{config.AccessTrusted, config.AccessOpen} {
+		t.Run(mode, func(t *testing.T) {
+			withSources(t, func(h sourcesHouse) {
+				h.pull(h.a)
+				h.publish("v2")
+				expect(h.T, 200, h.pullForCluster(h.b))
+				h.want("a:v2* b:v2 c:v2")
+				expect(h.T, 200, h.b.Ask("PUT", placementPath, `{"remove":"a"}`, "Authorization", ""))
+				h.wantOn("bc")
+			}, func(s *clustertest.Setup) { s.Config.Access.Mode = mode })
+		})
+	}
+}
+
 func TestTheClustersModelFollowsAnyCommandForTheClusterAndNoneForAMachine(t *testing.T) {
 	withSources(t, func(h sourcesHouse) {
 		expect(h.T, 200, h.pullForCluster(h.a))
@@ -523,7 +539,7 @@ func TestAWithdrawnPullLeavesAModelWithItsSource(t *testing.T) {
 	})
 }
 
-func TestOfTwoVersionsThatArriveAtOnceEachMachineKeepsItsOwn(t *testing.T) {
+func TestOfTwoVersionsThatAreMadeAtOnceEachMachineKeepsItsOwn(t *testing.T) {
 	eachCase(t, map[string]bool{"with a quorum": false, "while they are cut off": true}, func(h sourcesHouse, isCutOff bool) {
 		if isCutOff {
 			h.a.Isolate()
@@ -551,6 +567,21 @@ func TestOfTwoVersionsThatArriveAtOnceEachMachineKeepsItsOwn(t *testing.T) {
 			want += " c:of-" + h.source(h.a, h.b).Name
 		}
 		h.want(want)
+	})
+}
+
+func TestOfTwoVersionsThatArePulledAtOnceEachMachineKeepsItsOwn(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.cluster.Registry().Set(registrytest.Faults{BytesPerSecond: 4 << 10})
+		var pulling sync.WaitGroup
+		pulling.Go(func() { h.a.Ask("POST", "/api/pull", pullBody) })
+		time.Sleep(time.Second)
+		h.publish("v2")
+		h.pull(h.b)
+		pulling.Wait()
+
+		copied := map[*clustertest.Node]string{h.a: "v1", h.b: "v2"}[h.source(h.a, h.b)]
+		h.want("a:v1* b:v2* c:" + copied)
 	})
 }
 
@@ -593,7 +624,10 @@ func TestAModelThatIsRestoredWithoutItsSourceGetsANewOne(t *testing.T) {
 			n.Stop()
 		}
 
-		rebuilt := h.cluster.Add(func(s *clustertest.Setup) { s.Engine.Folder = folder })
+		rebuilt := h.cluster.Add(func(s *clustertest.Setup) {
+			s.Alone = true
+			s.Engine.Folder = folder
+		})
 		h.cluster.AwaitSettled()
 		h.wantText(expect(h.T, 200, rebuilt.Ask("POST", "/api/v1/restore?force=true", backup)).Body, `"add"`)
 		h.source(rebuilt)
@@ -607,10 +641,10 @@ func TestOllamaRunPullsAnOfflineModelOnlyIfTheRegistryHasTheSameVersion(t *testi
 	withSources(t, func(h sourcesHouse) {
 		h.pull(h.a)
 		h.powerOff(h.a)
-		expect(h.T, 404, h.b.Ask("POST", "/api/show", `{"model":"m"}`, "User-Agent", "ollama/0.12.0 (amd64 linux) Go/go1.24"))
+		expect(h.T, 404, h.b.Ask("POST", "/api/show", `{"model":"m"}`, "User-Agent", "ollama/0.40.4"))
 		h.publish("v2")
 		time.Sleep(time.Minute)
-		if r := h.b.Ask("POST", "/api/show", `{"model":"m"}`, "User-Agent", "ollama/0.12.0 (amd64 linux) Go/go1.24"); r.Status == 404 {
+		if r := h.b.Ask("POST", "/api/show", `{"model":"m"}`, "User-Agent", "ollama/0.40.4"); r.Status == 404 {
 			h.Errorf("got %v, want a status that makes `ollama run` pull nothing", r)
 		}
 	}, func(s *clustertest.Setup) { s.Config.Models.Replicas = 1 })
