@@ -31,6 +31,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/owner"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/plan"
@@ -379,7 +380,35 @@ func (g *group) apply(_ context.Context, c cluster.Command) error {
 	return err
 }
 
+// markManaged does what Models.MarkOwnership does, which would ask for the group's lock.
+func markManaged(node *cluster.Node, records map[string]owner.Replica, state *cluster.State) {
+	for i, of := range node.Models {
+		key := cluster.CanonicalModel(of.Name)
+		record, desired := records[key], state.Models[key]
+		isUntouched := record.Digest == of.Digest && record.Modified.Equal(of.ModifiedAt)
+		outlives := desired.Deleted != nil && desired.Version <= record.Version
+		node.Models[i].Placed = isUntouched && desired.Source != node.ID && !outlives
+	}
+}
+
+// records returns each node's records of its managed replicas. Their lock comes before the group's.
+func (g *group) records() map[cluster.NodeID]map[string]owner.Replica {
+	owners := map[cluster.NodeID]*owner.Owners{}
+	g.mu.Lock()
+	for id, n := range g.members {
+		owners[id] = n.owners
+	}
+	g.mu.Unlock()
+
+	all := map[cluster.NodeID]map[string]owner.Replica{}
+	for id, o := range owners {
+		all[id] = o.All()
+	}
+	return all
+}
+
 func (g *group) view(self cluster.NodeID) *cluster.View {
+	records := g.records()
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	var nodes []*cluster.Node
@@ -393,15 +422,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 		if n.dead {
 			node.Condition, node.Asleep = cluster.Dead, n.sleeps
 		}
-		for i, of := range node.Models {
-			p, there := n.owners.Get(cluster.CanonicalModel(of.Name)) // ReplicaOf would ask for what is agreed
-			if there && p.Digest == of.Digest && p.Modified.Equal(of.ModifiedAt) {
-				desired := g.state.Models[cluster.CanonicalModel(of.Name)]
-				outlives := desired.Deleted != nil && (p.Used || desired.Version <= p.Version)
-				node.Models[i].Placed = desired.Source != id && !outlives
-				node.Models[i].Used = node.Models[i].Placed && p.Used
-			}
-		}
+		markManaged(node, records[id], g.state)
 		told := n.Published()
 		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions
 		node.DeferredDeletions = n.DeferredDeletions()
