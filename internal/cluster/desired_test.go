@@ -182,7 +182,7 @@ func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 		"nothing is agreed":          {"", Alive, false, "old"},
 		"the new one is agreed":      {"new", Alive, false, "new"},
 		"its only holder is suspect": {"new", Suspect, false, "new"},
-		"its only holder is dead":    {"new", Dead, false, "old"},
+		"its only holder is dead":    {"new", Dead, false, "new"},
 		"no node holds the agreed":   {"newer", Alive, false, "old"},
 		"a person's own":             {"new", Alive, true, "old"},
 	} {

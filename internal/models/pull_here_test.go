@@ -145,7 +145,7 @@ func TestAnUpdateAsksOnlyAboutWhatMayBeSomebodysWork(t *testing.T) {
 		nodes := g.start()
 		nodes[0].file("m", served...)
 		nodes[1].file("m", served[0], some(300, 3))
-		nodes[2].file("made", served...)
+		nodes[2].file("made", served[0], some(300, 6))
 		for _, n := range nodes {
 			n.refresh(t.Context())
 			n.stock.Rescan(t.Context())
