@@ -106,9 +106,9 @@ func (h *home) checkKey(m *machine, k *key) {
 	case k.revoked && r.Status == http.StatusUnauthorized:
 		k.rejectedBy[m] = k.rejectedBy[m] || knows // otherwise it may not have heard of the key at all
 		h.reached["key: rejected after its revocation"]++
-	case k.revoked && !revocationNotHeard.Applies(!knows && !k.rejectedBy[m]):
+	case k.revoked && !keyChangeNotHeard.Applies(!knows && !k.rejectedBy[m]):
 		h.violate("revoked key works", "that of %s on %s: status %d", k.User, m.Name, r.Status)
-	case !k.revoked && r.Status != http.StatusOK && !newKeyNotHeard.Applies(!knows):
+	case !k.revoked && r.Status != http.StatusOK && !keyChangeNotHeard.Applies(!knows):
 		h.violate("lost key", "that of %s on %s: %v", k.User, m.Name, r)
 	}
 }

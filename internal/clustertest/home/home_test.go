@@ -1,7 +1,8 @@
 // Package home_test runs a month in a home, with whole nodes in virtual time. Most homes have a NAS that stays on, and the other
 // machines follow their owners' habits. Some have only one machine, or two of which neither stays on. There are suspends, games,
 // trips, a holiday, revocations, restarts, partitions, power cuts, and a day on which the NAS is dead. The registry publishes new
-// versions, and users pull, update, create, copy and delete models through any node (edits_test.go, updates_test.go).
+// versions, and users pull, update, create, copy and delete models: through any node, directly in its Ollama, or for the
+// whole cluster (edits_test.go, updates_test.go).
 //
 // The cluster has three days to learn the habits, or no time at all if the NAS is installed with --always-on. From then on:
 //
@@ -17,11 +18,13 @@
 //   - Prompts are served (prompts_test.go).
 //   - Revoked keys stay revoked, only one side of a partition accepts changes, and a node that is shut down leaves the other one
 //     of a pair able to accept them (changes_test.go).
-//   - Ollama's commands act on the entry node. The cluster agrees on each, unless it was deferred and has met another change, or would
-//     replace somebody's work. A refused one changes nothing (versions_test.go).
-//   - An agreed change reaches every replica that came through the cluster, and placement removes none that a user asked for. A machine's
-//     own and a created original change only with a confirmation, or if the registry serves their files. No other machine deletes
-//     them, even after an update. A deleted model does not return to the machine where it was deleted (replicas_test.go).
+//   - No original changes or goes, except by a command that was sent to its machine, or by `update`, `place --remove`,
+//     `rm --everywhere` or an operator's pull for the cluster. That pull needs the original's files in the registry (replicas_test.go).
+//   - A deleted model does not return, and the managed replicas follow each agreement (replicas_test.go).
+//   - Ollama's commands act on their machine. A command for the cluster fails, and changes nothing, if it would override a machine
+//     (edits_test.go).
+//   - The cluster agrees on exactly the edits that reach the replicas by rule_test.go, unless they were deferred and have met another
+//     change. A source that deletes only its own replica gets an heir (versions_test.go).
 //   - No alert names a node that was up, and each alert gets its end (alerts_test.go).
 //   - Each command that a fault advises works (advice_test.go).
 //   - Only a client's request evicts what an owner has loaded, and a reserved node frees its VRAM (owner_test.go).
@@ -48,11 +51,15 @@ var mechanisms = []string{
 	"machine: standby", "machine: trip", "machine: power cut", "machine: its node restarted",
 	"home: one machine", "home: a pair", "home: --always-on", "change: accepted after the other one was shut down",
 	"alert: sent", "alert: ended", "advice: followed", "owner: the model stayed", "owner: the VRAM was freed",
-	"model: pulled", "model: copied", "model: deleted", "model: removed by its owner", "model: described",
+	"model: pulled", "model: copied", "model: deleted", "model: deleted directly in Ollama", "model: described",
 	"model: published", "model: created", "model: overwritten by a copy", "model: changed where it is missing",
 	"model: changed without a quorum", "model: change refused", "model: a replica has followed",
-	"model: a deferred change has stayed on its node",
-	"placement: on a GPU", "placement: usable at night", "update: accepted", "update: a user's replica confirmed",
+	"model: a change has stayed on its machine", "model: refused, because it is a machine's", "model: one replica removed",
+	"model: deleted everywhere", "model: a replica has followed a deletion",
+	"agreed: create directly in Ollama", "agreed: delete through the node", "agreed: pull through connect", "agreed: pull with ollamamax",
+	"original: replaced by an operator's pull", "original: replaced by an operator's update", "original: inherited from its source",
+	"original: kept beside another agreement",
+	"placement: on a GPU", "placement: usable at night", "update: accepted",
 	"change: accepted", "change: accepted with most nodes off", "partition: change accepted", "partition: change refused",
 	"prompt: served", "key: revoked", "key: rejected after its revocation", "alert: the dead NAS was reported",
 }

@@ -39,25 +39,26 @@ type machine struct {
 	lastPacket time.Time
 	prompted   bool // a prompt began the current series of Wake-on-LAN packets
 
-	held    []string        // the models at the last check
-	copied  map[string]bool // since the model's last pull
-	removed map[string]bool // by its owner, likewise
+	held   []string        // the models at the last check
+	copied map[string]bool // since the model's last edit
 
-	folder      string               // of its Ollama
-	replicas    map[string]*replica  // that users have put here
-	deletedAt   map[string]time.Time // when a user deleted a model through this node, unless somebody has wanted it again
-	steadySince time.Time            // see noteSteady; zero if it is not
+	folder      string    // of its Ollama
+	ownDigest   string    // of its ownModel
+	steadySince time.Time // see noteSteady; zero if it is not
 }
+
+func (m *machine) String() string { return m.Name }
 
 func (h *home) install() {
 	for _, name := range registryModels {
-		h.models[name] = &model{name: name, everServed: map[string]bool{}}
+		h.models[name] = &model{
+			name: name, everServed: map[string]bool{}, everAgreed: map[string]bool{},
+			replicas: map[*machine]*replica{}, deletedAt: map[*machine]time.Time{},
+		}
 		h.publish(h.models[name])
 	}
 	for _, habits := range h.habits {
-		m := &machine{habits: habits, copied: map[string]bool{}, removed: map[string]bool{}}
-		m.replicas = map[string]*replica{}
-		m.deletedAt = map[string]time.Time{}
+		m := &machine{habits: habits, copied: map[string]bool{}}
 		m.Node = h.cluster.New(h.cluster.SeededIdentity(h.seed), func(s *clustertest.Setup) { h.setUp(m, s) })
 		m.OnWakePacket = func(from *clustertest.Node) { h.packets <- packet{from, m, time.Now()} }
 		m.held = m.models()
@@ -78,7 +79,7 @@ func (h *home) install() {
 	}
 	time.Sleep(electionTime)
 	h.change(h.machines[0], http.MethodPost, "/api/v1/keys", api.KeyRequest{User: "family"}, &h.family)
-	h.pull(h.machines[min(1, len(h.machines)-1)], h.models[registryModels[0]])
+	h.pull(h.machines[min(1, len(h.machines)-1)], h.models[registryModels[0]], viaNode)
 }
 
 func (h *home) setUp(m *machine, s *clustertest.Setup) {
@@ -102,7 +103,7 @@ func (h *home) setUp(m *machine, s *clustertest.Setup) {
 	s.Engine.Now = time.Now
 	s.Engine.UnloadsReplaced = true
 	m.folder = s.Engine.Folder
-	h.writeModel(s.Engine.Folder, ownModel(name))
+	m.ownDigest = h.writeModel(s.Engine.Folder, ownModel(name))
 
 	computer := machinetest.New(name, "linux", "amd64", 32).Disk(500)
 	switch m.kind {

@@ -17,8 +17,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// registryModels can be pulled. The first one is pulled on the first evening, and is only ever pulled and updated.
+// registryModels can be pulled. The first one is pulled on the first evening, and is never created, or deleted through a node.
 var registryModels = []string{"favorite", "coder", "novelty"}
+
+// isListed reports whether models.pull has the model, which counts as a pull for the cluster whenever the cluster lacks it.
+func (mod *model) isListed() bool { return mod.name == registryModels[0] }
 
 // ownModel names the model that a machine had before it joined.
 func ownModel(machine string) string { return "own-" + machine }
@@ -63,34 +66,6 @@ func modelNames(tags string) (names []string) {
 
 func modelBody(name string) string { return fmt.Sprintf(`{"model":%q}`, name) }
 
-// removeAsOwner runs `ollama rm` on the machine's own Ollama.
-func (h *home) removeAsOwner(m *machine, name string) {
-	h.checkModels()
-	w := m.askOllama(http.MethodDelete, "/api/delete", modelBody(name))
-	h.logf("ollama rm %s on %s: %d", name, m.Name, w.Code)
-	if w.Code == http.StatusOK {
-		h.checkCopies(m)
-		m.copied[name] = true
-		m.removed[name] = true
-		h.allowListedPull(name)
-		h.noteRemoval(m, name)
-		h.reached["model: removed by its owner"]++
-	}
-}
-
-// allowListedPull lets a model arrive again after its last replica is gone, because models.pull asks the cluster to have it.
-func (h *home) allowListedPull(name string) {
-	isHeld := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.digest(name) != "" })
-	if name != registryModels[0] || isHeld {
-		return
-	}
-
-	h.models[name].isAbandoned = true
-	for _, m := range h.machines {
-		delete(m.copied, name)
-	}
-}
-
 // checkCopies looks for models that have arrived in a machine's Ollama.
 func (h *home) checkCopies(m *machine) {
 	const repairedWithin = 30 * time.Second
@@ -102,7 +77,7 @@ func (h *home) checkCopies(m *machine) {
 			continue
 		}
 		h.reached["model: copied"]++
-		if mayBeRepair && !m.removed[name] {
+		if mayBeRepair {
 			continue
 		}
 		if m.copied[name] {
@@ -113,7 +88,7 @@ func (h *home) checkCopies(m *machine) {
 }
 
 func (h *home) checkOwnModels(m *machine) {
-	if !slices.Contains(m.models(), ownModel(m.Name)) {
-		h.violate("lost model", "%s no longer has its owner's model", m.Name)
+	if here := m.digest(ownModel(m.Name)); here != m.ownDigest {
+		h.violate("an original has changed or gone", "%s, from %.12q to %.12q", ownModel(m.Name), m.ownDigest, here)
 	}
 }

@@ -7,7 +7,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
 // defaultReplicas is models.replicas. Nobody in the home asks for another number.
@@ -25,35 +24,27 @@ func (h *home) freeGPUs(name string) []*machine {
 
 // checkPlacement checks where a pull has put a model. Steady are the machines that have had time for it, and one of them has the model.
 func (h *home) checkPlacement(e *edit, steady []*machine) {
-	if e.verb != "pull" {
+	if e.verb != "pull" || h.now < h.knownFrom() {
 		return
 	}
 
-	var excuse *exemption.Exemption
-	switch {
-	case e.removed:
-		excuse = unplacedAfterRemoval
-	case !e.hadQuorum:
-		excuse = unplacedWithoutQuorum
-	}
-
+	isThinned := e.hasLostReplica || h.hasServerDeleted(e.name)
 	holds := func(m *machine) bool { return m.digest(e.name) == e.digest }
 	isOnGPU := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.hasGPU() && holds(m) })
 	switch {
-	case len(e.freeGPUs) == 0, isOnGPU && excuse != nil:
+	case len(e.freeGPUs) == 0:
 	case isOnGPU:
 		h.reached["placement: on a GPU"]++
-	case !slices.ContainsFunc(e.freeGPUs, func(m *machine) bool { return !slices.Contains(steady, m) }) && !exemption.Grant(excuse):
+	case !slices.ContainsFunc(e.freeGPUs, func(m *machine) bool { return !slices.Contains(steady, m) }) && !unplacedAfterRemoval.Applies(isThinned):
 		h.violate("no replica on a GPU", "after the %v, although %s was free", e, e.freeGPUs[0].Name)
 		e.violated = true
 	}
 	staysOn := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.kind == server && holds(m) })
 	switch {
-	case staysOn && excuse != nil:
 	case staysOn:
 		h.reached["placement: usable at night"]++
 	case !slices.Contains(steady, h.nas), h.nas.digest(e.name) != "":
-	case !unplacedAfterServerDeletion.Applies(h.hasServerDeleted(e.name)) && !exemption.Grant(excuse):
+	case !unplacedAfterRemoval.Applies(isThinned):
 		h.violate("no replica for the night", "after the %v", e)
 		e.violated = true
 	}
@@ -73,8 +64,8 @@ func (h *home) checkDesiredReplicas(m *machine) {
 	}
 	for _, listed := range list.Models {
 		mod := h.models[strings.TrimSuffix(listed.Name, ":latest")]
-		wasAdopted := mod != nil && mod.wasAdopted
-		if listed.Desired != nil && listed.Desired.Replicas != defaultReplicas && !adoptedReplicaCount.Applies(wasAdopted) {
+		wasCounted := mod != nil && mod.wasCounted
+		if listed.Desired != nil && listed.Desired.Replicas != defaultReplicas && !countSetByCommand.Applies(wasCounted) {
 			h.violate("the desired replicas have changed", "%s has %v on %s", listed.Name, listed.Desired.Replicas, m.Name)
 		}
 	}

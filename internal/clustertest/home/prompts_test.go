@@ -23,12 +23,26 @@ func (h *home) servable(entry *machine) (names []string) {
 			continue
 		}
 		for _, name := range m.held {
-			if h.exists(name) || name == ownModel(m.Name) {
+			if h.hasVersionFor(entry, m, name) {
 				names = append(names, name)
 			}
 		}
 	}
 	return names
+}
+
+// hasVersionFor reports whether a holder has what a name means on the entry node: that machine's original, or else the agreed version.
+func (h *home) hasVersionFor(entry, holder *machine, name string) bool {
+	mod := h.models[name]
+	if mod == nil {
+		return name == ownModel(holder.Name)
+	}
+
+	if r := mod.replicas[entry]; r != nil && r.isOriginal {
+		return holder.digest(name) == r.digest
+	}
+	mayChange := slices.ContainsFunc(mod.pending, func(e *edit) bool { return e.mayReach && !e.isAgreed })
+	return isPlaced(mod.desired) && !mayChange && holder.digest(name) == mod.desired.Digest
 }
 
 func (h *home) ask(m *machine, method, path, body string) clustertest.Response {
@@ -62,6 +76,7 @@ func (h *home) prompt(m *machine) {
 			} else {
 				h.violate("failed prompt", "for %s on %s after %v: %v", name, m.Name, r.Took, r)
 			}
+			h.noteUse(m, name, r)
 			return
 		}
 	}

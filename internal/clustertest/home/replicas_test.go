@@ -5,236 +5,205 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-// replicaKind says what the cluster may do to a replica that a user has put on a machine.
-type replicaKind string
-
-const (
-	own      replicaKind = "the machine's own"
-	original replicaKind = "a created original" // nothing reaches it from another machine without a confirmation
-	asked    replicaKind = "asked for"          // it follows every change, but placement never removes it
-)
-
-// replica is a model that a user has put on a machine. Any other one was made by placement.
+// replica is the test's record of what a machine's Ollama has under a name. A command replaces the record of the machine that it may
+// change. Any other difference between a record and the disk is the cluster's work, and checkReplica judges it.
 type replica struct {
-	kind     replicaKind
-	digest   string
-	deferred *edit // that has put it there, until that is settled
+	digest     string
+	isOriginal bool
+	isUsed     bool      // by its own machine's clients
+	since      time.Time // when one of the above last changed
+	isKnown    bool      // its node has had time to tell the others
 
-	wasOwn         bool // it is a later version of the machine's own or of a created model, so no other machine may delete it
-	mayHaveBeenOwn bool // it has replaced a replica whose edit was not settled yet
-
-	releasedBy *edit // an update or a deletion that reaches it, whatever its kind
+	broughtBy  *edit   // a command for the cluster; the replica becomes an original if the cluster never agrees on that
+	releasedBy []*edit // the commands that may replace it although it is an original
 }
 
-// outlivesDeletions reports whether only a command on its own machine may delete the replica.
-func (r *replica) outlivesDeletions() bool {
-	if r.deferred != nil {
-		return r.wasOwn || r.deferred.isCreation()
-	}
-	return r.wasOwn || r.kind != asked
-}
-
-// replacedBy returns next, which has taken the place of r. r is nil if no user had put the model there.
-func (r *replica) replacedBy(next replica) *replica {
-	if r != nil {
-		next.wasOwn = r.outlivesDeletions()
-		next.mayHaveBeenOwn = r.mayHaveBeenOwn || r.deferred != nil
-	}
-	return &next
-}
-
-// reportsPlaced reports whether the machine's node says that its replica came through the cluster.
-func (m *machine) reportsPlaced(name string) bool {
-	if !m.isUp() {
-		return false
-	}
-	view, key := m.View(), cluster.CanonicalModel(name)
-	return slices.ContainsFunc(slices.Concat(view.Replicas(key), view.Deleted(key)), func(r cluster.Replica) bool {
-		return r.Node.ID == m.ID() && r.Model.Placed && r.Model.Digest == m.digest(name)
-	})
-}
-
-// noteOnEntryNode records what one of Ollama's commands has done at once.
-func (h *home) noteOnEntryNode(e *edit) {
-	m := e.entry
-	delete(m.deletedAt, e.name)
-	if e.verb != "delete" {
-		m.replicas[e.name] = m.replicas[e.name].replacedBy(replica{kind: own, digest: e.digest, deferred: e})
-		return
+// noteCommandOn records what a command has done on a machine that it may change.
+func (h *home) noteCommandOn(m *machine, e *edit) {
+	old, here := e.replicas[m], m.digest(e.name)
+	if e.agreed != nil && old != nil && old.digest != here {
+		e.agreed.hasLostReplica = true
 	}
 
-	delete(m.replicas, e.name)
-	if e.before != "" {
-		m.deletedAt[e.name] = time.Now()
-	}
-
-	// Even without a quorum, a deletion takes the replicas that it can reach.
-	for _, other := range h.machines {
-		held := other.replicas[e.name]
-		if held != nil && !e.mustStay && other.digest(e.name) == "" && held.followsDeletions() {
-			delete(other.replicas, e.name)
-		}
-	}
-}
-
-// followsDeletions reports whether a deletion through another node may reach the replica.
-func (r *replica) followsDeletions() bool {
-	return !r.outlivesDeletions() && (r.kind == asked || r.mayBeClusters())
-}
-
-// mayBeClusters reports whether the node may have learned that the cluster has agreed on the replica, before the test has seen that.
-func (r *replica) mayBeClusters() bool { return r.deferred != nil && r.deferred.matched }
-
-// settleReplica gives a replica its kind, when its edit has been agreed or has stayed on the node.
-func (h *home) settleReplica(r *replica) {
-	e := r.deferred
-	r.deferred = nil
-
-	isClusters := e.entry.reportsPlaced(e.name)
 	switch {
-	case !isClusters:
-	case !e.matched:
-		h.violate("a machine's own replica has become the cluster's", "after the %v", e)
-	case e.isCreation():
-		r.kind = original
-	default:
-		r.kind = asked
-	}
-}
-
-// releaseReplicas notes what the agreement on an edit means for the replicas that users have put on their machines.
-func (h *home) releaseReplicas(e *edit) {
-	for _, m := range h.machines {
-		// A user who wants the model after its deletion may bring it back.
-		if e.verb != "delete" && e.accepted.After(m.deletedAt[e.name]) {
-			delete(m.deletedAt, e.name)
-		}
-
-		held := m.replicas[e.name]
-		switch {
-		case held == nil || e.verb != "delete" || !held.followsDeletions():
-		case held.kind == asked && !held.mayHaveBeenOwn:
-			delete(m.replicas, e.name)
-		default:
-			held.releasedBy = e
-		}
-	}
-}
-
-// noteRemoval follows an `ollama rm` on a machine's own Ollama, which may take the only replica of a version.
-func (h *home) noteRemoval(m *machine, name string) {
-	delete(m.replicas, name)
-	mod := h.models[name]
-	if mod.agreed != nil {
-		mod.agreed.removed = true
-	}
-	for _, e := range mod.pending {
-		e.removed = true
-		e.mayStay = e.mayStay || e.entry == m
-	}
-}
-
-func (h *home) checkUsersReplica(m *machine, mod *model) {
-	held, here := m.replicas[mod.name], m.digest(mod.name)
-	if held == nil || here == held.digest {
-		return
-	}
-
-	isReleased := held.releasedBy != nil && here == held.releasedBy.digest
-	switch {
-	case here != "" && (isReleased || held.kind == asked):
-		m.replicas[mod.name] = held.replacedBy(replica{kind: asked, digest: here})
-		return
-	case isReleased && !held.outlivesDeletions():
+	case here == "" && old != nil:
+		delete(e.replicas, m)
+		e.deletedAt[m] = time.Now()
 	case here == "":
-		h.violate("a user's replica was removed", "%s on %s, %s", mod.name, m.Name, held.kind)
-	default:
-		h.violate("a user's replica was changed", "%s on %s, %s: from %.12s to %.12s", mod.name, m.Name, held.kind, held.digest, here)
+	case e.speaksFor() == m:
+		e.replicas[m] = &replica{digest: here, isOriginal: true, since: time.Now()}
+		delete(e.deletedAt, m)
+	case here == e.digest && (old == nil || !old.isOriginal):
+		e.replicas[m] = &replica{digest: here, isUsed: old != nil && old.isUsed, since: time.Now(), broughtBy: e}
+		delete(e.deletedAt, m)
 	}
-	delete(m.replicas, mod.name)
 }
 
-func (h *home) checkStaysDeleted(m *machine, mod *model) {
-	if _, isDeleted := m.deletedAt[mod.name]; isDeleted && m.digest(mod.name) != "" {
+// noteUse follows a prompt, which counts if the entry node's own Ollama has served it.
+func (h *home) noteUse(m *machine, name string, response clustertest.Response) {
+	mod := h.models[name]
+	if mod == nil || response.Node != m.Name {
+		return
+	}
+
+	h.checkAgreements(mod)
+	h.checkReplica(m, mod)
+	if r := mod.replicas[m]; r != nil && !r.isUsed {
+		r.isUsed = true
+		r.since = time.Now()
+	}
+}
+
+// checkReplica judges what the cluster has done to a machine's replica since the last check.
+func (h *home) checkReplica(m *machine, mod *model) {
+	old, here := mod.replicas[m], m.digest(mod.name)
+	if old == nil {
+		old = &replica{}
+	}
+	if here == old.digest {
+		return
+	}
+
+	h.logf("%s on %s has changed from %.12q to %.12q", mod.name, m.Name, old.digest, here)
+	switch {
+	case old.isOriginal:
+		h.checkOriginalWasReleased(m, mod, here)
+	case here == "":
+		h.checkMayGo(m, mod)
+	case !mod.deletedAt[m].IsZero(), mod.desired.Deleted != nil:
 		h.violate("a deleted model has returned", "%s to %s, after the %v", mod.name, m.Name, mod.agreed)
-		delete(m.deletedAt, mod.name)
+	case !mod.everAgreed[here]:
+		h.violate("a replica of a version that was never agreed", "%s on %s is %.12s after the %v", mod.name, m.Name, here, mod.agreed)
+	}
+
+	mod.changedAt = time.Now()
+	delete(mod.replicas, m)
+	if here != "" {
+		mod.replicas[m] = &replica{digest: here, isOriginal: old.isOriginal, isUsed: old.isUsed, since: time.Now()}
 	}
 }
 
-// checkReplicasFollow checks the cluster's replicas on the nodes that have had time to follow the last agreed edit.
+// checkOriginalWasReleased is the first promise. The commands that change or delete an original at once are in noteCommandOn's callers.
+func (h *home) checkOriginalWasReleased(m *machine, mod *model, here string) {
+	old := mod.replicas[m]
+	i := slices.IndexFunc(old.releasedBy, func(e *edit) bool { return e.digest == here })
+	if i < 0 {
+		h.violate("an original has changed or gone", "%s on %s, from %.12q to %.12q, after the %v",
+			mod.name, m.Name, old.digest, here, mod.agreed)
+		return
+	}
+	h.reached["original: replaced by an operator's "+old.releasedBy[i].verb]++
+}
+
+// checkMayGo allows the removal of a managed replica that is deleted or spare.
+func (h *home) checkMayGo(m *machine, mod *model) {
+	isOtherHolder := func(other *machine) bool { return other != m && other.digest(mod.name) == mod.desired.Digest }
+	switch {
+	case mod.replicas[m].outlives(mod.desired):
+		h.violate("a used replica has gone with its source", "%s on %s, after the %v", mod.name, m.Name, mod.agreed)
+	case mod.desired.Deleted != nil:
+		h.reached["model: a replica has followed a deletion"]++
+	case !slices.ContainsFunc(h.machines, isOtherHolder):
+		h.violate("lost model", "%s had the last replica after the %v", m.Name, mod.agreed)
+	}
+}
+
+// outlives reports whether an agreement is a deletion that spares a managed replica.
+func (r *replica) outlives(w cluster.Desired) bool {
+	return r.isUsed && w.Deleted != nil && w.Source != ""
+}
+
+// noteNewOriginal makes a managed replica an original, once its node knows a reason for that.
+func (h *home) noteNewOriginal(m *machine, mod *model) {
+	r := mod.replicas[m]
+	if r == nil || r.isOriginal || !m.isUp() {
+		return
+	}
+
+	switch w := m.desired(mod.name); {
+	case isPlaced(w) && w.Source == m.ID():
+		h.reached["original: inherited from its source"]++
+	case r.outlives(w):
+		h.reached["original: a used replica has outlived its source"]++
+	case r.broughtBy != nil && !r.broughtBy.isAgreed && h.isSteadyAfter(m, r.since):
+		h.reached["original: the cluster has not agreed on its own command"]++
+	default:
+		return
+	}
+	r.isOriginal = true
+	r.since = time.Now()
+}
+
+// isRightAbout reports whether a machine's node describes another one's replica as the test has recorded it.
+func (m *machine) isRightAbout(holder *machine, mod *model) bool {
+	view, key := m.View(), cluster.CanonicalModel(mod.name)
+	all := slices.Concat(view.Replicas(key), view.Deleted(key))
+	i := slices.IndexFunc(all, func(r cluster.Replica) bool { return r.Node.ID == holder.ID() })
+	r := mod.replicas[holder]
+	if r == nil || i < 0 {
+		return r == nil && i < 0
+	}
+
+	told := all[i].Model
+	staysAnyway := r.isOriginal || mod.desired.Stays
+	return told.Digest == r.digest && told.Placed != r.isOriginal && (staysAnyway || told.Used == r.isUsed)
+}
+
+// isBehind reports whether a machine's node has yet to hear of the last agreement on a model, or of a change of one of its replicas.
+func (h *home) isBehind(m *machine, mod *model) bool {
+	isWrongAbout := func(holder *machine) bool { return !m.isRightAbout(holder, mod) }
+	return !isSameAgreement(m.desired(mod.name), mod.desired) || slices.ContainsFunc(h.machines, isWrongAbout)
+}
+
+// checkKnown keeps a node from being behind for long, so that this excuses no lasting mistake.
+func (h *home) checkKnown(holder *machine, mod *model) {
+	r := mod.replicas[holder]
+	if r == nil || !h.isSteadyAfter(holder, r.since) {
+		return
+	}
+
+	r.isKnown = true
+	for _, m := range h.machines {
+		if h.isSteady(m) && !m.isRightAbout(holder, mod) {
+			h.violate("a replica is described wrongly", "%s does not know that %s on %s is %.12s, original: %v, used: %v",
+				m.Name, mod.name, holder.Name, r.digest, r.isOriginal, r.isUsed)
+		}
+	}
+}
+
+// checkReplicasFollow checks the replicas on the nodes that have had time to follow the last agreed edit.
 func (h *home) checkReplicasFollow(e *edit) {
 	holds := func(m *machine) bool { return m.digest(e.name) == e.digest }
-	hasArrived := e.digest != "" && e.verb != "update" // an update may wait for a node that is off
-	if hasArrived && !slices.ContainsFunc(h.machines, holds) && !lostAfterRemoval.Applies(e.removed) {
-		h.violate("lost model", "no machine has the result of the %v", e)
-		e.violated = true
-	}
-
-	steady := slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return !h.isSteadyAfter(m, e.agreedBy) })
+	steady := slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return !h.isSteadyAfter(m, e.agreedAt) })
 	hasSource := e.digest == "" || slices.ContainsFunc(steady, holds)
-	isInRegistry := e.verb == "update" && e.digest == e.published && !e.removed && !slices.ContainsFunc(h.machines, holds)
+	isInRegistry := e.verb == "update" && e.digest == e.published && !e.hasLostReplica && !slices.ContainsFunc(h.machines, holds)
 	if !hasSource && !isInRegistry {
 		return
 	}
 
 	h.checkPlacement(e, steady)
 	for _, m := range steady {
-		switch here := m.digest(e.name); {
-		case here == e.digest:
+		switch r := e.replicas[m]; {
+		case r == nil:
+		case r.digest == e.digest:
 			h.reached["model: a replica has followed"]++
-		case here != "" && m.mustFollow(e) && !outdatedMaybeOwn.Applies(m.mayBeSpared(e)) && !h.mayOutdatedWait(e):
-			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, here, e)
+		case r.isOriginal && !slices.Contains(r.releasedBy, e):
+			h.reached["original: kept beside another agreement"]++
+		case !h.isSteadyAfter(m, r.since), notHeardYet.Applies(r.isOriginal && e.wasBehind):
+		case !outdatedAwaitsTurn.Applies(e.digest != "" && h.isRollingOut(e.model)):
+			h.violate("outdated replica", "%s has %.12s after the %v", m.Name, r.digest, e)
 			e.violated = true
 		}
 	}
 }
 
-// noteDigests tracks when a replica of the model last arrived, changed or was removed.
-func (h *home) noteDigests(mod *model) {
-	var digests []string
-	for _, m := range h.machines {
-		digests = append(digests, m.digest(mod.name))
+// isRollingOut reports whether a replica has just changed, left or returned. Each of these makes the leader choose its next step anew.
+func (h *home) isRollingOut(mod *model) bool {
+	hasMoved := func(m *machine, _ *replica) bool {
+		return min(time.Since(m.departed), time.Since(m.started)) < followsWithin
 	}
-
-	if !slices.Equal(digests, mod.digests) {
-		mod.digests = digests
-		mod.changedAt = time.Now()
-	}
+	return time.Since(mod.changedAt) < followsWithin || mod.anyReplica(hasMoved)
 }
-
-// mayOutdatedWait reports whether an outdated replica may still be waiting for its turn.
-func (h *home) mayOutdatedWait(e *edit) bool {
-	// A deletion reaches all replicas at once.
-	if e.digest == "" {
-		return false
-	}
-
-	if outdatedAwaitsTurn.Applies(time.Since(e.changedAt) < followsWithin) {
-		return true
-	}
-
-	// Until a silent node counts as dead, the leader cannot even tell whether an outdated replica is spare or must be replaced.
-	return outdatedWhileHolderMoves.Applies(slices.ContainsFunc(h.machines, func(m *machine) bool {
-		return m.digest(e.name) != "" && min(time.Since(m.departed), time.Since(m.started)) < followsWithin
-	}))
-}
-
-// mustFollow reports whether an agreed edit must reach the machine's replica.
-func (m *machine) mustFollow(e *edit) bool {
-	held := m.replicas[e.name]
-	if held == nil {
-		return true
-	}
-	isSpared := e.sparesOriginals() && held.wasOwn
-	return !isSpared && (held.kind == asked || held.releasedBy == e)
-}
-
-// mayBeSpared reports whether an edit may take the machine's replica for an original.
-func (m *machine) mayBeSpared(e *edit) bool {
-	held := m.replicas[e.name]
-	return held != nil && held.mayHaveBeenOwn && e.sparesOriginals()
-}
-
-func (e *edit) sparesOriginals() bool { return e.verb == "delete" || e.isCreation() }

@@ -3,103 +3,95 @@ package home_test
 import (
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/clustertest"
-	"github.com/ollamamax/ollamamax/internal/clustertest/exemption"
 )
 
-// The test reads the order of agreements from the replicated State. Each one must be the result of an edit that has met no other change,
-// and each such edit must be agreed. What that means for the replicas is in replicas_test.go.
+// The test reads the order of agreements from the replicated State. Each one must be the result of an edit that the rule lets reach the
+// replicas, and each such edit must be agreed unless it has met another change. What that means for the replicas is in replicas_test.go.
 
 // followsWithin is how long a node must be up with a quorum to send a deferred change, or to follow a change.
 const followsWithin = 16 * time.Second
 
 // model is what has happened to a name.
 type model struct {
-	name        string
-	published   string          // the registry's digest
-	everServed  map[string]bool // the digests that the registry has had; it keeps their blobs
-	last        *edit           // the last accepted one; nil before the first pull
-	pending     []*edit         // that the cluster may still agree on
-	agreed      *edit           // nil while the cluster does not manage the name
+	name       string
+	published  string          // the registry's digest
+	everServed map[string]bool // the digests that the registry has had; it keeps their blobs
+
+	replicas  map[*machine]*replica
+	changedAt time.Time              // when the cluster last changed one
+	deletedAt map[*machine]time.Time // when a user deleted a machine's replica, unless somebody has wanted the model again
+
+	pending     []*edit         // whose entry nodes have not had time to send them
 	desired     cluster.Desired // the last agreement that was checked
+	source      *machine        // in desired; nil for the cluster
+	agreed      *edit           // that has led to desired; nil if none has
+	everAgreed  map[string]bool // digests
 	unchecked   []cluster.Desired
 	readVersion uint64 // of the newest State that was read
-	isAbandoned bool   // owners have deleted the last replica since the last agreement
-	wasAdopted  bool   // an update has found it unmanaged, and so kept its number of replicas
 
-	digests   []string  // what each machine had at the last check
-	changedAt time.Time // when a check last found other digests
+	wasPlaced  bool // by a command for the cluster, since its last deletion
+	wasCounted bool // a command has set its number of replicas
 }
 
 // edit is a pull, an update, a create, a copy or a deletion.
 type edit struct {
 	*model
 	verb      string
+	door      door
 	hour      int
 	entry     *machine
 	hadQuorum bool
 	freeGPUs  []*machine // before the first pull
 	before    string     // the entry node's digest
 	digest    string     // "" after a deletion
-	accepted  time.Time
+	ended     time.Time
+	seen      cluster.Desired // what the entry node knew at the end
 
-	seen     uint64 // the version of the model that the entry node knew at the end
-	mayStay  bool   // on the entry node, because it has failed or a later command there has replaced it
-	mustStay bool   // on the entry node, although it meets no other change
-	hasMet   bool   // the cluster has agreed on something else that the entry node did not know
-	matched  bool   // the cluster has had the same result for a while, so the entry node's replica may have become the cluster's
+	// A deferred edit meets the rule at some time while it is pending, so the test notes all that was true in that time.
+	mayReach    bool // the replicas
+	mayStay     bool // on the entry node
+	wasBehind   bool // the entry node was
+	isUncertain bool // it has failed, but may have reached the leader
+	isAgreed    bool // the cluster has had its result
 
-	excuseToStay  *exemption.Exemption // applies if the cluster never agrees on it
-	excuseToAgree *exemption.Exemption // applies if the cluster does
-
-	agreedBy time.Time
-	removed  bool // a user has deleted or overwritten a replica since
-	violated bool // its replicas are not checked any more
+	agreedAt       time.Time
+	hasLostReplica bool // a user has deleted or overwritten one since
+	violated       bool // its replicas are not checked any more
 }
 
 func (e *edit) String() string {
-	return fmt.Sprintf("%s of %s (%.12s) on %s on %s", e.verb, e.name, e.digest, e.entry.Name, date(e.hour))
+	return fmt.Sprintf("%s of %s (%.12s) %s on %s on %s", e.verb, e.name, e.digest, e.door, e.entry.Name, date(e.hour))
 }
 
-func (e *edit) isCreation() bool { return e.verb == "create" || e.verb == "copy" }
-
-// leadsTo reports whether an agreement has the edit's result.
+// leadsTo reports whether an agreement has the edit's result. What somebody has asked the cluster for must outlive its source.
 func (e *edit) leadsTo(w cluster.Desired) bool {
 	if e.verb == "delete" {
 		return w.Deleted != nil
 	}
-	return isPlaced(w) && w.Digest == e.digest
+	mustStay := e.speaksFor() == nil && e.verb != "update"
+	return version(w) == e.digest && (!mustStay || w.Source == "" || w.Stays)
 }
 
 func isPlaced(w cluster.Desired) bool { return w.Deleted == nil && w.Digest != "" }
 
+// version returns the agreed digest, "deleted", or "" for a name that the cluster does not manage.
+func version(w cluster.Desired) string {
+	if w.Deleted != nil {
+		return "deleted"
+	}
+	return w.Digest
+}
+
+func isSameAgreement(a, b cluster.Desired) bool {
+	return a.Version == b.Version && a.Source == b.Source && a.Stays == b.Stays
+}
+
 // desired returns what the machine's node knows of the cluster's agreement on a model.
 func (m *machine) desired(name string) cluster.Desired {
 	return m.State().Models[cluster.CanonicalModel(name)]
-}
-
-// exists reports whether the name should mean a model.
-func (h *home) exists(name string) bool {
-	mod := h.models[name]
-	return mod != nil && mod.last != nil && mod.last.digest != ""
-}
-
-func (h *home) beginEdit(m *machine, mod *model, verb string) *edit {
-	h.checkModels()
-	for _, other := range h.machines {
-		h.checkCopies(other)
-		delete(other.copied, mod.name)
-		delete(other.removed, mod.name)
-	}
-
-	return &edit{
-		model: mod, verb: verb, hour: h.now, entry: m, hadQuorum: h.promisesQuorum(m),
-		before: m.digest(mod.name),
-	}
 }
 
 // watch does a request, and notes each agreement in the meantime. A deferred change may be agreed just before the request's own.
@@ -133,119 +125,30 @@ func (h *home) readAgreement(mod *model) {
 		if len(mod.unchecked) > 0 {
 			newest = mod.unchecked[len(mod.unchecked)-1]
 		}
-		if w := state.Models[cluster.CanonicalModel(mod.name)]; w.Version != newest.Version {
+		if w := state.Models[cluster.CanonicalModel(mod.name)]; !isSameAgreement(w, newest) {
 			mod.unchecked = append(mod.unchecked, w)
 		}
 	}
 }
 
-// noteAccepted follows one of Ollama's commands, which must have done on the entry node what Ollama alone does.
-func (h *home) noteAccepted(e *edit) {
-	m := e.entry
-	if here := m.digest(e.name); here != e.digest {
-		h.violate("a command has not acted on the entry node", "%v: it has %.12s", e, here)
-	}
-	if !m.View().Quorum {
-		h.reached["model: changed without a quorum"]++
-	}
-	e.accepted = time.Now()
-	e.last = e
-
-	held := m.replicas[e.name]
-	w := m.desired(e.name)
-
-	// A replica that has outlived its model's deletion counts as the machine's own.
-	hasOutlived := held != nil && held.deferred == nil && w.Deleted != nil && (held.outlivesDeletions() || held.mayHaveBeenOwn)
-	if hasOutlived && e.before == e.digest && !m.reportsPlaced(e.name) {
-		held.kind = own
-	}
-
-	isOwn := held != nil && held.kind == own && held.deferred == nil
-	isOlderOriginal := held != nil && held.kind == original && isPlaced(w) && w.Digest != e.digest
-	if (isOwn || isOlderOriginal) && e.before == e.digest {
-		h.reached["model: a command has changed nothing"]++
-		return
-	}
-
-	h.noteLimits(e, held)
-	if e.agreed != nil && e.before != e.digest {
-		e.agreed.removed = true
-	}
-	h.noteOnEntryNode(e)
-	h.notePending(e)
-}
-
-// noteLimits finds out whether the rules keep an edit on its entry node, which has held a replica before.
-func (h *home) noteLimits(e *edit, held *replica) {
-	w := e.entry.desired(e.name)
-	others := slices.DeleteFunc(slices.Clone(h.machines), func(m *machine) bool { return m == e.entry })
-	isCreated := isPlaced(w) && w.Made && w.Digest != e.digest
-
-	switch e.verb {
-	case "pull": // it replaces a created model on no other machine
-		e.mustStay = isCreated && slices.ContainsFunc(others, func(m *machine) bool { return m.digest(e.name) == w.Digest })
-
-		// The user has just deleted the created model through this node, although the cluster has yet to agree on that.
-		isOwnDeletion := func(earlier *edit) bool {
-			return earlier.entry == e.entry && earlier.verb == "delete" && !earlier.mustStay
-		}
-		if e.mustStay && slices.ContainsFunc(e.pending, isOwnDeletion) {
-			e.mustStay = false
-			e.excuseToStay = pullAfterOwnDeletion
-			e.excuseToAgree = pullAfterOwnDeletion
-		}
-	case "delete": // it spares a different model that somebody has created
-		isOther := isCreated && e.before != "" && e.before != w.Digest
-		e.mustStay = isOther && (held == nil || !held.mayBeClusters())
-		if isOther {
-			e.excuseToStay = deletionOfOtherVersion
-		}
-	}
-}
-
-// notePending waits for the agreement on an edit. That takes the place of the entry node's earlier ones.
+// notePending waits for the agreement on an edit. The records of the replicas must still be those from before its command.
 func (h *home) notePending(e *edit) {
-	w := e.entry.desired(e.name)
-	e.seen = w.Version
-	e.pending = append(e.pending, e)
-	h.checkAgreements(e.model)
+	e.ended = time.Now()
+	e.seen = e.entry.desired(e.name)
+	e.wasPlaced = e.wasPlaced || e.speaksFor() == nil
+	e.applyRule()
 
-	// The entry node may have missed earlier agreements. Even so, a command that changes nothing leaves its replica the cluster's.
-	changesNothing := e.before == e.digest && e.leadsTo(w)
-	e.matched = e.matched || e.leadsTo(e.desired) || changesNothing
-	if held := e.entry.replicas[e.name]; held != nil && changesNothing && e.desired.Deleted != nil {
-		held.releasedBy = e.agreed
-	}
-
-	e.hasMet = e.seen != e.desired.Version && !e.leadsTo(e.desired)
+	// A node sends only its last change of a model.
 	for _, earlier := range e.pending {
-		earlier.mayStay = earlier.mayStay || (earlier != e && earlier.entry == e.entry)
+		earlier.mayStay = earlier.mayStay || earlier.entry == e.entry
 	}
-	h.settleEdits(e.model)
+	e.pending = append(e.pending, e)
 }
 
-// noteRefused checks a refusal. One that is not allowed would not have happened with Ollama alone.
-func (h *home) noteRefused(e *edit, r clustertest.Response, allowed bool) {
-	h.reached["model: change refused"]++
-	if !allowed {
-		h.violate("refused change of a model", "%v: %v", e, r)
-	}
-
-	here := e.entry.digest(e.name)
-	if here != e.before {
-		h.violate("a refusal has changed a model", "%v: from %.12s to %.12s: %v", e, e.before, here, r)
-	}
-	if strings.Contains(r.Body, cluster.ErrUncertain.Error()) {
-		h.noteUncertain(e)
-	}
-}
-
-// noteUncertain follows an edit that has failed, but may have reached the leader.
-func (h *home) noteUncertain(e *edit) {
-	e.accepted = time.Now()
-	e.mayStay = true
-	e.excuseToAgree = uncertainEditAgreed
-	h.notePending(e)
+func (e *edit) applyRule() {
+	reaches := e.reachesReplicas()
+	e.mayReach = e.mayReach || reaches || e.speaksFor() == nil || e.mayComeFromHeir()
+	e.mayStay = e.mayStay || !reaches
 }
 
 func (h *home) checkModels() {
@@ -254,93 +157,148 @@ func (h *home) checkModels() {
 	}
 	for _, name := range registryModels {
 		mod := h.models[name]
-		h.readAgreement(mod)
 		h.checkAgreements(mod)
-		h.settleEdits(mod)
-		h.noteDigests(mod)
 		for _, m := range h.machines {
-			h.checkUsersReplica(m, mod)
-			h.checkStaysDeleted(m, mod)
+			h.checkReplica(m, mod)
+			h.noteNewOriginal(m, mod)
+			h.checkKnown(m, mod)
 		}
+
+		mod.pending = slices.DeleteFunc(mod.pending, h.settle)
+		h.checkHeir(mod)
 		if e := mod.agreed; e != nil && !e.violated {
 			h.checkReplicasFollow(e)
 		}
 	}
 }
 
-// checkAgreements finds the edit behind each new agreement.
 func (h *home) checkAgreements(mod *model) {
+	h.readAgreement(mod)
 	for _, w := range mod.unchecked {
-		h.logf("the cluster has agreed on %s: %.12s, version %d, created: %v, deleted: %v",
-			mod.name, w.Digest, w.Version, w.Made, w.Deleted != nil)
-		h.noteAgreement(mod, w)
+		var source *machine
+		if i := slices.IndexFunc(h.machines, func(m *machine) bool { return m.ID() == w.Source }); i >= 0 {
+			source = h.machines[i]
+		}
+		h.logf("the cluster has agreed on %s: %.12s, version %d, source: %v, stays: %v", mod.name, version(w), w.Version, source, w.Stays)
+
+		if isPlaced(w) && version(w) == version(mod.desired) && !mod.mayBeListedPull(w) {
+			h.checkSameVersion(mod, w)
+		} else {
+			h.checkNewVersion(mod, w, source)
+		}
 		mod.desired = w
+		mod.source = source
+		mod.everAgreed[w.Digest] = true
 
 		for _, e := range mod.pending {
-			e.matched = e.matched || e.leadsTo(w)
-			e.hasMet = e.hasMet || (!e.leadsTo(w) && w.Version != e.seen)
+			e.mayStay = true
+			e.applyRule()
+			e.noteIfAgreed()
 		}
 	}
 	mod.unchecked = nil
+
+	for _, e := range mod.pending {
+		e.noteIfAgreed()
+	}
 }
 
-func (h *home) noteAgreement(mod *model, w cluster.Desired) {
+// noteIfAgreed also lets the model return to the machines where it was deleted before the edit, because a user wants it again.
+func (e *edit) noteIfAgreed() {
+	if !e.leadsTo(e.desired) {
+		return
+	}
+
+	e.isAgreed = true
+	for m, deleted := range e.deletedAt {
+		if e.verb != "delete" && e.ended.After(deleted) {
+			delete(e.deletedAt, m)
+		}
+	}
+}
+
+// checkSameVersion checks an agreement that changes only who has a say.
+func (h *home) checkSameVersion(mod *model, w cluster.Desired) {
+	original := mod.replicas[mod.source]
+	hasLostOriginal := mod.source != nil && (original == nil || !original.isKnown)
+	if w.Source != mod.desired.Source && (!hasLostOriginal || w.Source == "") {
+		h.violate("a source has lost its model", "%s is no longer that of %v, after the %v", mod.name, mod.source, mod.agreed)
+	}
+	if w.Stays && !mod.wasPlaced && !mod.isListed() {
+		h.violate("a model stays although nobody has placed it", "%s, after the %v", mod.name, mod.agreed)
+	}
+}
+
+// checkNewVersion finds the edit behind a new version or a deletion.
+func (h *home) checkNewVersion(mod *model, w cluster.Desired, source *machine) {
 	var cause *edit
 	for _, e := range mod.pending {
-		if e.leadsTo(w) && !e.mustStay && (e.seen == mod.desired.Version || e.seen >= w.Version) {
+		// A direct change becomes a command only when the node notices it.
+		hasMetNoChange := version(e.seen) == version(mod.desired) || e.seen.Version >= w.Version || e.door == direct
+
+		// An operator's new version takes a model from nobody.
+		keepsSource := e.speaksFor() == nil && e.verb != "delete" && (source == mod.source || !isPlaced(mod.desired))
+		hasItsSource := source == e.speaksFor() || keepsSource
+		if e.leadsTo(w) && hasMetNoChange && hasItsSource {
 			cause = e
 		}
 	}
 
-	isForgotten := w.Version == 0
-	isMissing := !isPlaced(mod.desired) || mod.isAbandoned
-	isListed := mod.name == registryModels[0] && isMissing
-	isNew := mod.agreed == nil || !mod.agreed.leadsTo(w)
-	mod.isAbandoned = false
+	// The cluster stops managing a model that nobody has, or that it has managed only for an update.
+	isForgotten := w.Version == 0 && (!mod.isHeld() || (mod.agreed != nil && mod.agreed.verb == "update"))
 	switch {
-	case cause != nil:
-		if isNew {
-			exemption.Grant(cause.excuseToAgree)
-		}
-		cause.agreedBy = time.Now()
-		mod.agreed = cause
-		h.releaseReplicas(cause)
-	case isForgotten, isListed:
-		modelForgotten.Applies(isNew && isForgotten)
-		listedModelPulled.Applies(isNew && !isForgotten)
-		mod.agreed = nil
-		for _, m := range h.machines {
-			delete(m.deletedAt, mod.name)
-		}
-	case isNew:
-		h.violate("an agreement that no edit may cause", "%s is %.12s (deleted: %v) after the %v; pending: %v",
-			mod.name, w.Digest, w.Deleted != nil, mod.agreed, mod.pending)
-		mod.agreed = nil
+	case cause != nil && (cause.mayReach || notHeardYet.Applies(cause.wasBehind)):
+		uncertainEditAgreed.Applies(cause.isUncertain)
+		cause.agreedAt = time.Now()
+		h.reached["agreed: "+cause.verb+" "+string(cause.door)]++
+	case isForgotten, mod.mayBeListedPull(w):
+		cause = nil
+		clear(mod.deletedAt)
+	default:
+		h.violate("an agreement that no edit may cause", "%s is %.12s with the source %v after the %v; pending: %v",
+			mod.name, version(w), source, mod.agreed, mod.pending)
+		cause = nil
 	}
+	mod.agreed = cause
 }
 
-// settleEdits ends the edits that the cluster has agreed on, and those that their entry nodes have had time to send.
-func (h *home) settleEdits(mod *model) {
-	mod.pending = slices.DeleteFunc(mod.pending, func(e *edit) bool {
-		held := e.entry.replicas[e.name]
-		hasReplica := held != nil && held.deferred == e
-		isAgreed := e.leadsTo(mod.desired) && !e.hasMet && (!hasReplica || e.entry.reportsPlaced(e.name))
-		if !isAgreed && !h.isSteadyAfter(e.entry, e.accepted) {
-			return false
-		}
+// mayBeListedPull reports whether models.pull explains an agreement.
+func (mod *model) mayBeListedPull(w cluster.Desired) bool {
+	isMissing := !isPlaced(mod.desired) || !mod.isHeld()
+	return mod.isListed() && isMissing && isPlaced(w) && w.Source == ""
+}
 
-		isMissing := !isAgreed && !e.mayStay && !e.mustStay && !e.hasMet
-		switch {
-		case isMissing && !exemption.Grant(e.excuseToStay):
-			h.violate("an edit has not reached the cluster", "the %v, but the last agreement is the %v", e, mod.agreed)
-		case e.hasMet && !e.matched:
-			h.reached["model: a deferred change has stayed on its node"]++
-		}
-		if hasReplica {
-			h.settleReplica(held)
-		}
-		return true
-	})
+// settle reports whether an edit's entry node has had time to send it.
+func (h *home) settle(e *edit) bool {
+	if !h.isSteadyAfter(e.entry, e.ended) {
+		e.applyRule()
+		e.wasBehind = e.wasBehind || (!e.isAgreed && e.entry.isUp() && h.isBehind(e.entry, e.model))
+		return false
+	}
+
+	switch {
+	case e.isAgreed, e.isUncertain:
+	case e.mayStay:
+		h.reached["model: a change has stayed on its machine"]++
+	case !notHeardYet.Applies(e.wasBehind):
+		h.violate("an edit has not reached the cluster", "the %v, but the last agreement is the %v", e, e.agreed)
+	}
+	return true
+}
+
+// checkHeir checks that another holder takes the place of a source that has deleted only its own replica.
+func (h *home) checkHeir(mod *model) {
+	deleted, hasDeleted := mod.deletedAt[mod.source]
+	if !hasDeleted || !isPlaced(mod.desired) || !h.isSteadyAfter(mod.source, deleted) {
+		return
+	}
+
+	canInherit := func(m *machine, r *replica) bool {
+		return r.digest == mod.desired.Digest && h.isSteadyAfter(m, r.since)
+	}
+	if mod.anyReplica(canInherit) {
+		h.violate("a model has no heir", "%v is still the source of %s", mod.source, mod.name)
+	}
 }
 
 // noteSteady tracks since when a machine has been at home and available, with a quorum.
