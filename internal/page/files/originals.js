@@ -20,5 +20,4 @@ export const originalMark = r => isMarked(r) && [' ', mark()];
 /** @type {(list: Model[]) => HTMLElement | false} */
 export const originalsLegend = list => list.some(m => m.replicas.some(isMarked))
   && h('p', { class: 'originals dim', 'data-key': 'originals' }, mark(),
-    ' An original was pulled, created or imported on that machine, and the cluster never changes it by itself.',
-    ' The others are managed replicas, which the cluster has made.');
+    ' An original belongs to its machine, and the cluster never changes it by itself. The others are replicas that the cluster manages.');
