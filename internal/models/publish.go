@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/exchange"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
@@ -36,6 +37,7 @@ type Published struct {
 	Footprints map[string]*cluster.Footprint // by a model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
 	Shared     map[string]int64              // bytes that a model shares with others, by its digest
+	Combined   map[string]bool               // listed names that have several variants
 	// Files are the models whose files this node put into a llama-server's folder, keyed by the name that the engine lists. A Model without
 	// a name must not be published, because its file is being added or removed.
 	Files map[string]cluster.Model
@@ -298,6 +300,7 @@ func (m *Models) publishNow() {
 		Footprints: held.Footprints,
 		Damaged:    held.Damaged,
 		Shared:     held.Shared,
+		Combined:   m.combinedNames(),
 		Files:      files,
 		Deletions:  m.inventory.deletions(),
 		Contained:  route.isolated && route.local,
@@ -315,6 +318,24 @@ func (m *Models) publishNow() {
 	if changed {
 		m.deps.Changed()
 	}
+}
+
+// combinedNames returns the names under which the engine's folder has several variants of a model.
+func (m *Models) combinedNames() map[string]bool {
+	combined := map[string]bool{}
+	listed, _ := m.deps.EngineModels()
+	for _, model := range listed {
+		if m.isCombined(model.Name) {
+			combined[model.Name] = true
+		}
+	}
+	return combined
+}
+
+func (m *Models) isCombined(model string) bool {
+	name, err := manifest.ParseName(model)
+	dir := m.stock.Folder()
+	return err == nil && dir != nil && dir.Variants(name) > 1
 }
 
 // addSpooledBlobs adds the blobs in the spool to the engine's blobs, unless the engine's copy is of more use to other nodes.

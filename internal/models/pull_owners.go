@@ -32,9 +32,7 @@ func (p *pull) checkOwners(ctx context.Context, model stock.Model) error {
 			isInRegistry[r.Model.Digest] = p.m.registryHasFiles(ctx, p.name, r.Model.Digest)
 		}
 
-		// The changed file of an original is not the registry's.
-		isEdited := r.Model.Damaged && !r.Model.Placed
-		if !isInRegistry[r.Model.Digest] || isEdited {
+		if !isInRegistry[r.Model.Digest] || r.Model.MayBeEdited() {
 			return p.theirsError(view.OwnerNames(inTheWay, ""))
 		}
 	}
@@ -122,11 +120,6 @@ func (m *Models) cameFromRegistry(ctx context.Context, name manifest.Name, diges
 
 // registryHasFiles reports whether the registry still serves every file of a version that some node has under the name.
 func (m *Models) registryHasFiles(ctx context.Context, name manifest.Name, digest string) bool {
-	// Ollama lists only one of the variants under a name, and a user may have added another with `ollama create --combine`.
-	if dir := m.stock.Folder(); dir != nil && dir.Variants(name) > 1 {
-		return false
-	}
-
 	ctx, cancel := context.WithTimeout(ctx, evidenceWithin)
 	defer cancel()
 	held, known := m.manifestOfHeld(ctx, digest)

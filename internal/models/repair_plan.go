@@ -106,9 +106,5 @@ func (m *Models) isReplaceable(plan repairPlan) bool {
 
 // hasVariants reports whether one of the names stands for several variants of a model.
 func (m *Models) hasVariants(plan repairPlan) bool {
-	dir := m.stock.Folder()
-	return dir != nil && slices.ContainsFunc(plan.names, func(affected FetchRequest) bool {
-		name, err := manifest.ParseName(affected.Name)
-		return err == nil && dir.Variants(name) > 1
-	})
+	return slices.ContainsFunc(plan.names, func(affected FetchRequest) bool { return m.isCombined(affected.Name) })
 }
