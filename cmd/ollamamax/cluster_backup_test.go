@@ -168,7 +168,7 @@ func largeBackup(t *testing.T, round, models, users int) (file string) {
 		s.Keyless[name] = cluster.UserRights{Name: name, Role: cluster.RoleUser, Models: long}
 		if i < models {
 			nowhere := map[string]string{"on": "no machine"}
-			s.Models[name] = cluster.Desired{Name: name, Digest: strings.Repeat("a", 64), Replicas: 1, Labels: nowhere}
+			s.Models[name] = cluster.Desired{Name: name, Digest: strings.Repeat("a", 64), Replicas: 1, Labels: nowhere, Stays: true}
 		}
 	}
 	data, err := json.Marshal(backup.Of(s, time.Now(), true))

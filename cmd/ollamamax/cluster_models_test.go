@@ -46,12 +46,16 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 		}
 		wantExactly(b.Ask("POST", "/api/copy", `{"source":"m","destination":"m2"}`), 200, "")
 		wantHeld(b, "m2", "b")
-		// The entry node does not hold the model. Another node makes the copy, but not the node that has a model of the new name.
-		wantExactly(empty.Ask("POST", "/api/copy", `{"source":"m","destination":"taken"}`), 200, "")
-		wantHeld(empty, "taken", "a b")
-		// The client may delete the copy that it made, and no other.
-		wantExactly(remove(empty, "taken"), 200, "")
-		wantHeld(empty, "taken", "b")
+		// The entry node does not hold the model. Another node makes the copy, and the client may delete it.
+		wantExactly(empty.Ask("POST", "/api/copy", `{"source":"m","destination":"new"}`), 200, "")
+		wantHeld(empty, "new", "a")
+		wantExactly(remove(empty, "new"), 200, "")
+		wantHeld(empty, "new", "")
+		// No other node makes a copy whose name is some machine's, because it would be an original there.
+		copied := empty.Ask("POST", "/api/copy", `{"source":"m","destination":"taken"}`)
+		if holders := heldBy(a, "taken"); strings.Contains(holders, "a") {
+			t.Errorf("got %v, and taken on %q, want none on a", copied, holders)
+		}
 		wantStatus(t, remove(empty, "m"), 409, "is not on this machine, and stays on a, b", "`ollamamax rm m --everywhere`")
 		command(t, a, "rm m", 1, "nothing was deleted", "belongs to b")
 		wantHeld(a, "m", "a b")

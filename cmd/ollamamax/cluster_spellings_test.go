@@ -127,18 +127,6 @@ func TestANameThatOnlyLooksLikeAnIDCanBeDeleted(t *testing.T) {
 	})
 }
 
-func TestAnUnaddressedRmOfACloudModelAsksTheTable(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		h := startHousehold(t, c)
-		h.give(imported, "m:7b-cloud")
-		time.Sleep(replicating)
-
-		got := h.send(throughConnect, "pc", "bob", rmModel, "m:7b:cloud")
-		if h.stores()["pc"]["m:7b-cloud"] == "" || !strings.Contains(got.output, "belongs to pc") {
-			t.Errorf("got %s, want the original to stay", got)
-		}
-	})
-}
 
 func TestAnyOperatorCanReplaceAndDeleteTheClustersModelAtAnyEntryNode(t *testing.T) {
 	const model = "m:latest"

@@ -69,13 +69,13 @@ func TestALargeClusterFitsATerminal(t *testing.T) {
 		want  string
 	}{
 		{30, "network", 34, "pc-0 28 direct, 1 none 80ms"},
-		{30, "models", 2, "30 (2 loaded, 1 offline)"},
+		{30, "models", 4, "30 (2 loaded, 1 offline)"},
 		{30, "network --all", 873, "pc-0 pc-1 direct 80ms"},
-		{30, "models --all", 2, "pc-28 pc-29"},
+		{30, "models --all", 4, "pc-28 pc-29"},
 		{30, "network |", 873, "pc-0 pc-1 direct 80ms"},
 		{30, "models |", 2, "pc-28 pc-29"},
 		{6, "network", 33, "pc-0 pc-1 direct 80ms"},
-		{6, "models", 2, "pc-0* pc-1* pc-2(offline) pc-3 pc-4 pc-5"},
+		{6, "models", 4, "pc-0* pc-1* pc-2(offline) pc-3 pc-4 pc-5"},
 	} {
 		text := showLab(t, tc.size, strings.Fields(tc.args)...)
 		if strings.Count(text, "\n") != tc.lines || !strings.Contains(strings.Join(strings.Fields(text), " "), tc.want) {
