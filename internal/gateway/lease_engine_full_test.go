@@ -27,6 +27,7 @@ func scheduled(t *testing.T, nodes []*cluster.Node, serve func(string, *http.Req
 		t.Fatal(err)
 	}
 	g := newGateway(t, s, nodes, serve)
+	g.deps.View = func() *cluster.View { return v }
 	g.budget = newBudget(Retry{})
 	return g
 }

@@ -122,16 +122,13 @@ func TestAnOwnersDeletionCountsOnANodeWithAnOutdatedState(t *testing.T) {
 func TestDeletingTheLastReplicaEndsAPlacementDespiteAUsersOtherModel(t *testing.T) {
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b")
-		a := g.start(func(n *member) {
-			if n.id == "b" {
-				n.write("m", 1000, 7)
-			}
-		})[0]
-		g.publish("m", some(1000, 1), some(100, 2))
-		a.runPlan()
-		if err := a.pull("m", 1); err != nil {
-			t.Fatal(err)
-		}
+		nodes := g.start()
+		a, b := nodes[0], nodes[1]
+		m := g.publish("m", some(1000, 1), some(100, 2))
+		must(t, a.pullHere("m"))
+		b.hasSoon("m", m)
+		b.write("m", 1000, 7)
+		b.refresh(t.Context())
 		time.Sleep(time.Minute)
 		a.engineDoesDelete("m")
 		a.EngineChanged()
