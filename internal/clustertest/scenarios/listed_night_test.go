@@ -60,7 +60,7 @@ func TestTheLogSaysWhyADeletedModelIsBack(t *testing.T) {
 		c.Await("two replicas", hasTwoReplicas(c, "good"))
 		time.Sleep(2 * time.Minute)
 		before := len(c.Log())
-		expect(t, 200, n.Ask("DELETE", "/api/delete", `{"model":"good"}`))
+		expect(t, 204, n.Ask("DELETE", "/api/v1/models/good", ""))
 		time.Sleep(time.Minute)
 		if !strings.Contains(c.Log()[before:], "models.pull") {
 			t.Error("the log does not name the setting")
