@@ -213,7 +213,12 @@ func TestWhoAnswersWhenTheChosenModelCannot(t *testing.T) {
 			"", "/v1/embeddings", 503, "", "",
 			"'m' is on a, whose engine is down; b has a different version (2 instead of 1)",
 		},
-		{"no embeddings after a failure", nodes{m("a", "1"), outdated(m("b", "2"))}, "a", "/v1/embeddings", 502, "aa", "", "b has a different version"},
+		{
+			"no embeddings after a failure",
+			nodes{m("a", "1"), outdated(m("b", "2"))},
+			"a", "/v1/embeddings", 502, "aa", "",
+			"b has a different version",
+		},
 		{
 			"no embeddings after a death",
 			nodes{withoutEngine("a"), nodeDead(m("b", "2")), m("c", "1")},

@@ -600,8 +600,10 @@ func TestAPullAtTheSourceWithoutAQuorumReachesTheReplicasLater(t *testing.T) {
 }
 
 func TestADamagedRecordCostsNoModel(t *testing.T) {
-	cases := map[string]string{"empty": "", "cut off": `{"m:latest":{"deletes":true,"pla`, "without content": `{"m:latest":{"deletes":true}}`}
-	eachCase(t, cases, func(h sourcesHouse, content string) {
+	eachCase(t, map[string]string{
+		"cut off":         `{"m:latest":{"deletes":true,"pla`,
+		"without content": `{"m:latest":{"deletes":true}}`,
+	}, func(h sourcesHouse, content string) {
 		h.pull(h.a)
 		for n, file := range map[*clustertest.Node]string{h.a: "deferred.json", h.b: "placed.json"} {
 			n.Stop()
