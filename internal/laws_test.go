@@ -3,6 +3,7 @@ package internal_test
 
 import (
 	"go/parser"
+	"go/token"
 	"os"
 	"path/filepath"
 	"slices"
