@@ -14,7 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-// startWithPatchedOriginal starts two nodes. The second has the original of m, whose owner patches its weights once the first has a replica.
+// startWithPatchedOriginal starts two nodes. The first has a replica of m, and the second its original, with patched weights.
 func startWithPatchedOriginal(t *testing.T, c *clustertest.Cluster) (a, b *clustertest.Node, isPatched func() bool) {
 	if _, err := enginetest.WriteModel(c.Registry().Dir, "m", 64<<10, 1); err != nil {
 		t.Fatal(err)
@@ -58,7 +58,8 @@ func TestAPatchedOriginalIsLeftAloneQuietlyUntilItIsRepaired(t *testing.T) {
 		if _, findings := askNode(t, a, "doctor"); !strings.Contains(findings, advice) {
 			t.Errorf("got from doctor:\n%s\nwant %s", findings, advice)
 		}
-		if log := c.Log(); strings.Contains(faults, "too few") || strings.Contains(log, "cannot fetch") || strings.Contains(log, "cannot replace") {
+		log := c.Log()
+		if strings.Contains(faults, "too few") || strings.Contains(log, "cannot fetch") || strings.Contains(log, "cannot replace") {
 			t.Errorf("got the faults:\n%s\nand the log:\n%s\nwant no attempt at a repair", faults, log)
 		}
 

@@ -36,9 +36,9 @@ func rmCommand() *cobra.Command {
 
 	cmd = actionCommand("rm MODEL", "Delete a model from the cluster and this machine", 1, "one MODEL", remove)
 	cmd.Long = cmd.Short + ".\n" +
-		"If the model belongs to another machine, because a user has pulled or created it there, nothing is deleted without --everywhere.\n" +
+		"If the model belongs to another machine, as one that was created there does, nothing is deleted without --everywhere.\n" +
 		"To delete only this machine's original, run `ollama rm MODEL`."
-	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "delete it even if it belongs to other machines, originals too, after a confirmation")
+	cmd.Flags().BoolVar(&everywhere, "everywhere", false, "also delete other machines' originals and their replicas, after a confirmation")
 	cmd.Flags().BoolVar(&yes, "yes", false, "do not ask for confirmation")
 	return cmd
 }

@@ -142,7 +142,8 @@ func TestARepairSparesAnotherOriginalsOwnEdit(t *testing.T) {
 		x.shelf.flip(x.weights)
 		x.shelf.flip(x.adapter)
 
-		if _, err := x.Repair(t.Context(), "m", noProgress); err == nil || !strings.Contains(err.Error(), "`ollamamax repair tuned:latest`") {
+		_, err := x.Repair(t.Context(), "m", noProgress)
+		if err == nil || !strings.Contains(err.Error(), "`ollamamax repair tuned:latest`") {
 			t.Errorf("got %v, want a refusal that names the other original", err)
 		}
 		x.wantUntouched()
