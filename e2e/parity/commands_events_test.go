@@ -191,24 +191,28 @@ func (u update) play(h *home) {
 	}
 
 	ended := h.typeOllamaMax(entry, "update", "--insecure")
+	meetsWork := false
 	for _, name := range registryNames {
 		h.allowNewVersion(name)
-		h.noteUpdate(h.viewOf(entry, name), name)
+		meetsWork = h.noteUpdate(entry, name) || meetsWork
 	}
 
-	// Without --yes, the command fails if it would have to replace somebody's work.
-	meetsWork := slices.ContainsFunc(registryNames, func(name string) bool {
-		return h.viewOf(entry, name).holders(func(_ *machine, r replica) bool { return h.registry.isCreated(name, r.digest) }) != nil
-	})
+	// Without --yes, the command fails if it would have to replace what may be somebody's work.
 	if !ended.succeeded() && !(meetsWork && ended.mentions("need a confirmation")) {
 		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
 	}
 }
 
-// noteUpdate notes what an update does to a model. It replaces no created version, and has none replicated that was not before.
-func (h *home) noteUpdate(v view, name string) {
+// noteUpdate notes what an update does to a model, and reports whether it leaves a replica that may be somebody's work.
+// It has no model replicated that was not before.
+func (h *home) noteUpdate(entry *machine, name string) (meetsWork bool) {
+	v := h.viewOf(entry, name)
 	current := h.registry.current(name)
-	outdated := v.holders(func(_ *machine, r replica) bool { return r.digest != current && !h.registry.isCreated(name, r.digest) })
+	isReplaceable := func(r replica) bool {
+		isClusters := r.isManaged() || r.digest == v.digest
+		return h.isSurelyInRegistry(entry, name, r.digest) || isClusters && !h.registry.isCreated(name, r.digest)
+	}
+	outdated := v.holders(func(_ *machine, r replica) bool { return r.digest != current && isReplaceable(r) })
 
 	switch {
 	case v.digest == "":
@@ -216,4 +220,5 @@ func (h *home) noteUpdate(v view, name string) {
 	case outdated != nil && !h.registry.isCreated(name, v.digest):
 		h.override(v, name, current, outdated)
 	}
+	return v.holders(func(_ *machine, r replica) bool { return r.digest != current && !isReplaceable(r) }) != nil
 }

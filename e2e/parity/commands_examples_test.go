@@ -16,6 +16,9 @@ func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
 		"two machines ask":    {pull(pc, "tiny"), pull(nas, "tiny"), rm(pc, takenPort, "tiny"), rm(nas, takenPort, "tiny")},
 		"a created original":  {create, rm(nas, takenPort, "mine"), rm(laptop, clusterPort, "mine"), rm(pc, takenPort, "mine")},
 		"an updated original": {release{earlier}, update{at: nas}, rm(nas, clusterPort, earlier), rm(pc, takenPort, earlier)},
+		"two machines without a quorum": {
+			pull(pc, "tiny"), departure{nas, shutsDown}, release{"tiny"}, pull(laptop, "tiny"), rm(pc, takenPort, "tiny"), reunion{},
+		},
 		"changes directly in Ollama": {
 			create,
 			directCommand{command{at: pc, port: enginePort, verb: "create", name: "mine", base: earlier, system: "y"}},

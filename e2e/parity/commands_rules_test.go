@@ -25,11 +25,17 @@ func (h *home) inTheWayOfPull(v view, name string) []*machine {
 	})
 }
 
+// isSurelyInRegistry reports whether a node can see that the registry has a version's files. It needs the manifest from a machine in reach.
+func (h *home) isSurelyInRegistry(entry *machine, name, digest string) bool {
+	isInReach := h.anyReplica(name, func(m *machine, r *replica) bool { return r.digest == digest && entry.reaches(m) })
+	return isInReach && !h.registry.isCreated(name, digest)
+}
+
 // refusesPull reports whether a pull for the cluster must fail. An operator may replace what the registry still has.
 func (h *home) refusesPull(entry *machine, name string, isOperator bool) bool {
 	v := h.viewOf(entry, name)
 	inTheWay := h.inTheWayOfPull(v, name)
-	meetsWork := slices.ContainsFunc(inTheWay, func(m *machine) bool { return h.registry.isCreated(name, v.replicas[m].digest) })
+	meetsWork := slices.ContainsFunc(inTheWay, func(m *machine) bool { return !h.isSurelyInRegistry(entry, name, v.replicas[m].digest) })
 	mayOverride := isOperator && !meetsWork && h.hasQuorum(entry)
 	return inTheWay != nil && !mayOverride
 }
@@ -71,14 +77,15 @@ func (a *attempt) judgeRefusal() {
 // judgeRun checks a run of a model that the entry node knows of. If its nodes are off, it is pulled only if that gives the same version.
 func (a *attempt) judgeRun() {
 	isServed := a.canUse(sender{a.entry, a.port}, a.name)
-	isPulled := !isServed && a.before.named() == a.want && !a.noRoom
+	isOffline := !isServed && a.holders(a.entry, a.name) == nil
+	isPulled := isOffline && a.before.named() == a.want && !a.noRoom
 
 	switch {
 	case a.ours.succeeded() && isPulled && !a.isDeferred(a.name):
 		a.judgeSuccess()
 	case a.ours.succeeded() == isServed && !isPulled:
 		if !isServed {
-			a.checkAdvice(a.ours, a.before.allHolders(), "(ollama pull|try again)")
+			a.checkAdvice(a.ours, a.before.allHolders(), "(pull|try again)")
 		}
 	case !a.excused(unknownWithoutQuorum, a.isDeferred(a.name)):
 		a.brokeEnding()
@@ -140,6 +147,8 @@ func (a *attempt) judgeSuccess() {
 	}
 
 	switch {
+	case isFromMember && a.before.digest == "" && a.has[a.name] == a.want:
+		a.entry.put(a.name, a.want) // a copy of an original that the cluster does not replicate
 	case a.guest != "" && a.hasQuorum(a.entry):
 		a.judgeClusterPull(a.before, a.name, a.want, a.ours) // a create that overrides nobody has the same result
 		a.checkLanding()
@@ -151,9 +160,7 @@ func (a *attempt) judgeSuccess() {
 		a.noteWaitingOn(a.entry)
 	default:
 		a.entry.put(a.name, a.want)
-		if !isFromMember {
-			a.propose(a.change())
-		}
+		a.propose(a.change())
 	}
 }
 
@@ -167,10 +174,11 @@ func (a *attempt) noteWaitingOn(m *machine) {
 	a.propose(c)
 }
 
-// checkLanding returns the machines that have got the model. If the entry node has no room, the output must name one.
+// checkLanding returns the machines that have got the model. If the entry node has no room, the output must name one, but
+// `ollama cp` shows nothing that a server says.
 func (a *attempt) checkLanding() []*machine {
 	seen := a.look()
-	mustBeNamed := a.noRoom && a.theirs.succeeded()
+	mustBeNamed := a.noRoom && a.theirs.succeeded() && a.verb != "cp"
 	landed := a.machinesWith(func(m *machine) bool { return seen[m][a.name] == a.want && (!mustBeNamed || a.ours.mentions(m.name)) })
 	if landed == nil {
 		a.broke(notNamed, "the machines have %s, and the command ended with %s", a.describe(seen), a.ours)

@@ -144,8 +144,7 @@ func (a *attempt) baseDigests() (digests []string) {
 // findBase reports whether a create or cp can be played. Without its base, Ollama would look for it in its real registry.
 func (a *attempt) findBase() bool {
 	digests := a.baseDigests()
-	isHidden := a.entry.replica(a.base).digest == "" && a.isDeferred(a.base)
-	if len(digests) != 1 || isHidden {
+	if len(digests) != 1 || !a.canUse(sender{a.entry, a.port}, a.base) {
 		return false
 	}
 	a.weights = a.alone.weights[digests[0]]
