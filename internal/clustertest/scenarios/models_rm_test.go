@@ -342,9 +342,7 @@ func TestADeletionThatFailsHasDeletedNothing(t *testing.T) {
 		h.a.StopEngine()
 		for range 2 {
 			h.rm(h.a, 502)
-			if r := h.a.Ask("DELETE", "/api/v1/models/m", ""); r.Status < 500 {
-				h.Errorf("got %v for `ollamamax rm`, want a failure", r)
-			}
+			h.rmForCluster(h.a, 409)
 			time.Sleep(time.Minute)
 		}
 		h.a.StartEngine()
@@ -408,4 +406,3 @@ func TestDeletingAModelOnOllamasPortLeavesTheLastReplicaOfADifferentCreatedOne(t
 		wantWork(h.T, h.b, "m", work)
 	})
 }
-
