@@ -156,7 +156,8 @@ func (p clusterPull) play(h *home) {
 	defer h.excuseIfOpen(p.name)()
 	v := h.viewOf(entry, p.name)
 	ended := h.typeOllamaMax(entry, "pull", h.fullName(p.name), "--insecure")
-	if mustFail := h.refusesPull(entry, p.name, true); ended.succeeded() == mustFail {
+	mustFail := h.refusesPull(entry, p.name, true)
+	if ended.succeeded() == mustFail && !h.excused(manifestOutOfReach, !mustFail && h.lacksManifest(entry, p.name)) {
 		h.broke(otherEnding, "got %s, want an error: %t", ended, mustFail)
 	}
 	if !ended.succeeded() {
@@ -191,28 +192,35 @@ func (u update) play(h *home) {
 	}
 
 	ended := h.typeOllamaMax(entry, "update", "--insecure")
-	meetsWork := false
+	var meetsWork, lacksManifest bool
 	for _, name := range registryNames {
+		isWork := func(_ *machine, r replica) bool { return h.registry.isCreated(name, r.digest) }
+		meetsWork = meetsWork || h.viewOf(entry, name).holders(isWork) != nil
+		lacksManifest = lacksManifest || h.lacksManifest(entry, name)
+
 		h.allowNewVersion(name)
-		meetsWork = h.noteUpdate(entry, name) || meetsWork
+		h.noteUpdate(entry, name, ended)
+	}
+	if ended.succeeded() {
+		return
 	}
 
-	// Without --yes, the command fails if it would have to replace what may be somebody's work.
-	if !ended.succeeded() && !(meetsWork && ended.mentions("need a confirmation")) {
+	// Without --yes, the command fails if it would have to replace somebody's work.
+	mayAsk := meetsWork || h.excused(manifestOutOfReach, lacksManifest)
+	if !mayAsk || !ended.mentions("need a confirmation") {
 		h.broke(updateQuestion, "got status %d, want 0:\n%s", ended.status, ended.output)
 	}
 }
 
-// noteUpdate notes what an update does to a model, and reports whether it leaves a replica that may be somebody's work.
-// It has no model replicated that was not before.
-func (h *home) noteUpdate(entry *machine, name string) (meetsWork bool) {
+// noteUpdate notes what an update does to a model. It replaces no created version, and has none replicated that was not before.
+func (h *home) noteUpdate(entry *machine, name string, ended ending) {
 	v := h.viewOf(entry, name)
 	current := h.registry.current(name)
-	isReplaceable := func(r replica) bool {
+	outdated := v.holders(func(_ *machine, r replica) bool {
 		isClusters := r.isManaged() || r.digest == v.digest
-		return h.isSurelyInRegistry(entry, name, r.digest) || isClusters && !h.registry.isCreated(name, r.digest)
-	}
-	outdated := v.holders(func(_ *machine, r replica) bool { return r.digest != current && isReplaceable(r) })
+		isSure := ended.succeeded() || isClusters || h.isInReach(entry, name, r.digest)
+		return r.digest != current && isSure && !h.registry.isCreated(name, r.digest)
+	})
 
 	switch {
 	case v.digest == "":
@@ -220,5 +228,4 @@ func (h *home) noteUpdate(entry *machine, name string) (meetsWork bool) {
 	case outdated != nil && !h.registry.isCreated(name, v.digest):
 		h.override(v, name, current, outdated)
 	}
-	return v.holders(func(_ *machine, r replica) bool { return r.digest != current && !isReplaceable(r) }) != nil
 }

@@ -8,6 +8,8 @@ var (
 		"The entry node has no room, and no other node can surely take the model.")
 	votersDiskFull = exemption.New("commands/voters-disk-full",
 		"A pull has filled the only voter's disk, so the cluster cannot choose another node.")
+	manifestOutOfReach = exemption.New("commands/manifest-out-of-reach",
+		"Without the manifest of a version whose machines are off, a node cannot see that the registry still has its files.")
 	unknownWithoutQuorum = exemption.New("commands/unknown-without-quorum",
 		"While a change waits for a quorum, the nodes need not agree on who serves the model.")
 )

@@ -20,24 +20,30 @@ func (a *attempt) change() change {
 
 // inTheWayOfPull returns the machines whose replicas a pull for the cluster would take from their owners, or that are somebody's work.
 func (h *home) inTheWayOfPull(v view, name string) []*machine {
+	current := h.registry.current(name)
 	return v.holders(func(m *machine, r replica) bool {
-		return r.digest != h.registry.current(name) && (v.ownerOf(m) != nil || h.registry.isCreated(name, r.digest))
+		getsItAnyway := r.digest == current || r.isManaged() && v.digest == current
+		return !getsItAnyway && (v.ownerOf(m) != nil || h.registry.isCreated(name, r.digest))
 	})
-}
-
-// isSurelyInRegistry reports whether a node can see that the registry has a version's files. It needs the manifest from a machine in reach.
-func (h *home) isSurelyInRegistry(entry *machine, name, digest string) bool {
-	isInReach := h.anyReplica(name, func(m *machine, r *replica) bool { return r.digest == digest && entry.reaches(m) })
-	return isInReach && !h.registry.isCreated(name, digest)
 }
 
 // refusesPull reports whether a pull for the cluster must fail. An operator may replace what the registry still has.
 func (h *home) refusesPull(entry *machine, name string, isOperator bool) bool {
 	v := h.viewOf(entry, name)
 	inTheWay := h.inTheWayOfPull(v, name)
-	meetsWork := slices.ContainsFunc(inTheWay, func(m *machine) bool { return !h.isSurelyInRegistry(entry, name, v.replicas[m].digest) })
+	meetsWork := slices.ContainsFunc(inTheWay, func(m *machine) bool { return h.registry.isCreated(name, v.replicas[m].digest) })
 	mayOverride := isOperator && !meetsWork && h.hasQuorum(entry)
 	return inTheWay != nil && !mayOverride
+}
+
+func (h *home) isInReach(entry *machine, name, digest string) bool {
+	return h.anyReplica(name, func(m *machine, r *replica) bool { return r.digest == digest && entry.reaches(m) })
+}
+
+// lacksManifest is the condition of manifestOutOfReach.
+func (h *home) lacksManifest(entry *machine, name string) bool {
+	v := h.viewOf(entry, name)
+	return slices.ContainsFunc(h.inTheWayOfPull(v, name), func(m *machine) bool { return !h.isInReach(entry, name, v.replicas[m].digest) })
 }
 
 // judgeClusterPull checks the output of a pull for the cluster that has succeeded with a quorum, and notes its result.
@@ -96,7 +102,9 @@ func (a *attempt) judgeRun() {
 
 func (a *attempt) judgeFailure() {
 	isExcused := func() bool {
-		return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) || a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk())
+		return a.excused(noOtherRoom, a.noRoom && !a.fitsElsewhere()) ||
+			a.excused(votersDiskFull, a.noRoom && a.hasFilledVotersDisk()) ||
+			a.excused(manifestOutOfReach, a.guest != "" && a.verb == "pull" && a.lacksManifest(a.entry, a.name))
 	}
 	if a.theirs.succeeded() && !isExcused() {
 		a.brokeEnding()
@@ -127,10 +135,13 @@ func (a *attempt) fitsElsewhere() bool {
 func (a *attempt) judgeSuccess() {
 	// Where Ollama alone fails, a member's model may stand in for the registry's.
 	isFromMember := !a.theirs.succeeded()
-	if isFromMember {
+	switch {
+	case isFromMember && a.here().isOriginal:
+		a.want = a.here().digest
+	case isFromMember:
 		a.want = a.before.named()
 	}
-	if isFromMember && (a.want == "" || a.here().isOriginal && a.here().digest != a.want) {
+	if a.want == "" {
 		a.brokeEnding()
 		return
 	}
