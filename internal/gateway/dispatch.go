@@ -61,6 +61,7 @@ func (g *Gateway) serve(x *exchange, req *request, isLastChoice bool) error {
 		return g.newJob(x, d.done()).explainFallback(err)
 	}
 	j := g.newJob(x, d.done())
+	g.noteUse(x, j.req)
 
 	// A request for a model's description, such as /api/show, should not wake a sleeping node. So it is served from the cache, unless
 	// an engine with the model accepts requests.

@@ -5,6 +5,7 @@ import (
 	"net/http"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
 // A create or a copy speaks for its entry node or for the cluster, even if another node carries it out. That node must learn which.
@@ -35,4 +36,14 @@ func (g *Gateway) speaksFor(ctx context.Context) cluster.NodeID {
 		return id
 	}
 	return cluster.CallerOf(ctx).SpeaksFor(g.deps.View().Self)
+}
+
+// noteUse tells Models of a prompt from one of this machine's own clients, so that its replica outlives a deletion at the model's source.
+// It does not matter which node serves the prompt, because the client neither chooses nor sees that.
+func (g *Gateway) noteUse(x *exchange, req *request) {
+	isPrompt := req.route.does.Effect == dialect.Infers && !req.isUnload()
+	isOwnClient := req.origin == fromClient && !x.isSelfTest() && !cluster.CallerOf(x.ctx).Unaddressed
+	if isPrompt && isOwnClient && g.deps.Models != nil {
+		g.deps.Models.NoteUse(req.Key())
+	}
 }

@@ -49,6 +49,8 @@ func (k *keeper) Pull(ctx context.Context, req PullRequest, progress func([]byte
 	return k.err
 }
 
+func (*keeper) NoteUse(string) {}
+
 func (k *keeper) MadeHere(ctx context.Context, _, made cluster.Model, speaksFor cluster.NodeID) error {
 	if speaksFor != "a" {
 		k.said = append(k.said, fmt.Sprintf("made %s for a peer: %s", made.Name, made.Digest))

@@ -91,10 +91,11 @@ func (m *Models) compareWithInventory() {
 	})
 	deletions = append(deletions, m.newDeletions(held, state, view)...)
 
-	// A model store that was restored from a backup has older versions, and no new ones.
+	// Another model store, such as one that was restored from a backup, has other versions and no new ones.
 	for _, model := range listed {
 		previous, existed := inv.Held[cluster.CanonicalModel(model.Name)]
-		if existed && previous.Digest != model.Digest && previous.Modified < model.ModifiedAt.UnixNano() {
+		isNewer := existed && previous.Digest != model.Digest && previous.Modified < model.ModifiedAt.UnixNano()
+		if isNewer && inv.whoChanged(held) == cluster.ByOwner {
 			m.noteNewVersion(model)
 		}
 	}
@@ -180,7 +181,12 @@ func (inv *inventory) whyGone(previous listedReplica, held map[string]listedRepl
 	if err != nil || (inv.Folder != "" && folder.HasName(inv.Folder, name)) {
 		return ""
 	}
+	return inv.whoChanged(held)
+}
 
+// whoChanged says whether the owner has changed single models since the inventory was taken. It returns "" if the engine has another
+// model store.
+func (inv *inventory) whoChanged(held map[string]listedReplica) cluster.DeletionKind {
 	// Any model that is unchanged proves that the engine still uses the same model store.
 	for key, other := range held {
 		if inv.Held[key] == other {
@@ -200,7 +206,7 @@ func (inv *inventory) whyGone(previous listedReplica, held map[string]listedRepl
 		// The folder was replaced while the engine ran.
 		return ""
 	case len(inv.Held) > 1:
-		// Several models have vanished at once.
+		// Several models have changed at once.
 		return cluster.InDoubt
 	}
 	return cluster.ByOwner

@@ -72,7 +72,8 @@ func (p *pull) protectedReplicas(model stock.Model) (protected []cluster.Replica
 
 		// No pull replaces a variant for another runner on another node.
 		isReached := r.Model.MLX() == isMLX || r.Node.ID == view.Self || isCreated
-		isSomebodys := view.Owner(r) != "" || isCreated
+		isOutdatedAnyway := r.Model.Placed && desired.Digest == model.Model
+		isSomebodys := !isOutdatedAnyway && (view.Owner(r) != "" || isCreated)
 		if isOtherVersion && isReached && isSomebodys {
 			protected = append(protected, r)
 		}

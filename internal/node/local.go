@@ -32,7 +32,7 @@ func (n *Node) newLocal() *local.Engines {
 		Prompts:         n.promptCache,
 		ScoringCopies:   n.models.ScoringCopies(),
 		Manifest:        n.models.ManifestOf,
-		UsedHere:        n.models.NoteUse,
+		UsedDirectly:    n.models.NoteUse,
 		Busy:            n.engine.Busy,
 		IsIdle:          n.isIdle,
 		Changed:         n.invalidateView,

@@ -34,7 +34,9 @@ func (e *Engines) step(event residency.Event) (answer residency.Action) {
 			e.loads = append(e.loads, a)
 		case residency.NoteUse:
 			e.recordUse(cluster.CanonicalModel(a.Model), now)
-			e.noteUsedHere(cluster.CanonicalModel(a.Model))
+			if e.deps.UsedDirectly != nil {
+				e.deps.UsedDirectly(cluster.CanonicalModel(a.Model))
+			}
 		case residency.NoteShrunk:
 			e.noteSetback(e.runnerOf(a.Key), a.Model, now)
 		default:

@@ -37,11 +37,6 @@ func (v *visit) noteUse() {
 		return
 	}
 
-	// A client that has not chosen this node is none of this machine's own.
-	if v.target.IsMain() && !v.FromPeer && !cluster.CallerOf(v.ctx).Unaddressed {
-		v.e.noteUsedHere(v.Request.Key())
-	}
-
 	v.e.mu.Lock()
 	changed := v.e.recordUse(v.Request.Key(), time.Now())
 	v.e.mu.Unlock()
@@ -50,11 +45,6 @@ func (v *visit) noteUse() {
 	}
 }
 
-func (e *Engines) noteUsedHere(key string) {
-	if e.deps.UsedHere != nil {
-		e.deps.UsedHere(key)
-	}
-}
 
 // recordUse moves a model to the front of lastUsed, and reports whether the list has changed. It builds a new list, because Views
 // hold the old one. The caller holds the lock.
