@@ -19,27 +19,36 @@ func (h *home) changeModel(m *machine) {
 	}
 
 	// People mostly change a model where they have put it.
-	if mod.source != nil && mod.source.isAtHome() && h.random.IntN(3) == 0 {
+	if mod.source != nil && mod.source.isAtHome() && h.random.IntN(2) == 0 {
 		m = mod.source
+	}
+
+	// What somebody has asked the cluster for stays for good, so one name is put only on machines. Its replicas can go with their source.
+	via := viaNode
+	if mod.name != registryModels[2] {
+		via = oneOf(h.random, viaNode, viaNode, viaConnect)
 	}
 
 	switch n := h.random.IntN(20); {
 	case n < 4 || len(mod.replicas) == 0:
-		h.pull(m, mod, oneOf(h.random, viaNode, viaNode, viaNode, viaConnect, viaCLI))
+		if via == viaConnect {
+			via = oneOf(h.random, viaConnect, viaCLI)
+		}
+		h.pull(m, mod, via)
 	case n < 6 && mod.replicas[m] != nil:
 		h.deleteDirectly(m, mod)
-	case n < 9 || mod.isListed():
+	case n < 8 || mod.isListed():
 		h.update(m, mod)
-	case n < 13:
-		h.create(m, mod, oneOf(h.random, viaNode, viaNode, direct, direct, viaConnect))
+	case n < 12:
+		h.create(m, mod, oneOf(h.random, via, via, direct))
+	case n == 12:
+		h.copy(m, mod, via)
 	case n == 13:
-		h.copy(m, mod, oneOf(h.random, viaNode, viaNode, viaConnect))
-	case n == 14:
 		h.removeReplica(m, oneOf(h.random, h.machines...), mod)
-	case n == 15:
+	case n == 14:
 		h.deleteEverywhere(m, mod)
 	default:
-		h.delete(m, mod, oneOf(h.random, viaNode, viaNode, viaNode, viaConnect, viaCLI))
+		h.delete(m, mod, oneOf(h.random, viaNode, viaNode, viaNode, viaNode, viaConnect, viaCLI))
 	}
 }
 
@@ -65,7 +74,9 @@ func (h *home) pull(m *machine, mod *model, via door) {
 		r = h.operate(e, http.MethodPost, "/api/pull", fmt.Sprintf(`{"model":%q,"insecure":true,"stream":false}`, mod.name))
 	}
 
-	isUnknown := func(holder *machine, held *replica) bool { return mod.owner(holder, held) != nil && h.isOffline(mod, held) }
+	isUnknown := func(holder *machine, held *replica) bool {
+		return mod.owner(holder, held) != nil && h.isOffline(mod, held)
+	}
 	namesOwner := e.speaksFor() == nil && !e.overridesMachine() && !isSuccess(r) && strings.Contains(r.Body, "belongs to")
 	if h.checkResponse(e, r, filesUnknownWhileOff.Applies(namesOwner && mod.anyReplica(isUnknown))) {
 		h.noteAccepted(e)

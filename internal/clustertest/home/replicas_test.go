@@ -86,7 +86,7 @@ func (h *home) checkReplica(m *machine, mod *model) {
 	}
 }
 
-// checkOriginalWasReleased is the first promise. The commands that change or delete an original at once are in noteCommandOn's callers.
+// checkOriginalWasReleased allows only the changes that an operator has asked for. Those that a command makes at once go to noteCommandOn.
 func (h *home) checkOriginalWasReleased(m *machine, mod *model, here string) {
 	old := mod.replicas[m]
 	i := slices.IndexFunc(old.releasedBy, func(e *edit) bool { return e.digest == here })

@@ -111,16 +111,18 @@ func (h *home) deleteEverywhere(m *machine, mod *model) {
 	e := h.beginEdit(m, mod, "delete", viaCLI)
 	var request api.DeleteEverywhere
 	for _, r := range m.View().Replicas(mod.name) {
-		request.Replicas = append(request.Replicas, api.ConfirmedReplica{Node: r.Node.Name, Digest: r.Model.Digest, AddedByUser: !r.Model.Placed})
+		listed := api.ConfirmedReplica{Node: r.Node.Name, Digest: r.Model.Digest, AddedByUser: !r.Model.Placed}
+		request.Replicas = append(request.Replicas, listed)
 	}
 
+	hasJustLeft := func(holder *machine, _ *replica) bool {
+		return !holder.isAtHome() && time.Since(holder.departed) < followsWithin
+	}
+	holderHasLeft := mod.anyReplica(hasJustLeft)
 	mustWork := e.hadQuorum && len(request.Replicas) > 0
 	r := h.operate(e, http.MethodPost, "/api/v1/models/"+mod.name+"/delete", h.encode(request))
 	if !isSuccess(r) {
-		hasJustLeft := func(holder *machine, _ *replica) bool {
-			return !holder.isAtHome() && time.Since(holder.departed) < followsWithin
-		}
-		if mustWork && !notHeardYet.Applies(e.wasBehind || mod.anyReplica(hasJustLeft)) {
+		if mustWork && !notHeardYet.Applies(e.wasBehind || holderHasLeft) {
 			h.violate("refused change of a model", "%v: %v", e, r)
 		}
 		h.noteRefused(e, r.Body)
