@@ -28,14 +28,18 @@ func (h *home) checkPlacement(e *edit, steady []*machine) {
 		return
 	}
 
-	isThinned := e.hasLostReplica || h.hasServerDeleted(e.name)
+	isExcused := func() bool {
+		isThinned := e.hasLostReplica || h.hasServerDeleted(e.name)
+		return unplacedAfterRemoval.Applies(isThinned) || countSetByCommand.Applies(e.wasCounted && e.desired.Replicas < defaultReplicas)
+	}
+
 	holds := func(m *machine) bool { return m.digest(e.name) == e.digest }
 	isOnGPU := slices.ContainsFunc(h.machines, func(m *machine) bool { return m.hasGPU() && holds(m) })
 	switch {
 	case len(e.freeGPUs) == 0:
 	case isOnGPU:
 		h.reached["placement: on a GPU"]++
-	case !slices.ContainsFunc(e.freeGPUs, func(m *machine) bool { return !slices.Contains(steady, m) }) && !unplacedAfterRemoval.Applies(isThinned):
+	case !slices.ContainsFunc(e.freeGPUs, func(m *machine) bool { return !slices.Contains(steady, m) }) && !isExcused():
 		h.violate("no replica on a GPU", "after the %v, although %s was free", e, e.freeGPUs[0].Name)
 		e.violated = true
 	}
@@ -44,7 +48,7 @@ func (h *home) checkPlacement(e *edit, steady []*machine) {
 	case staysOn:
 		h.reached["placement: usable at night"]++
 	case !slices.Contains(steady, h.nas), h.nas.digest(e.name) != "":
-	case !unplacedAfterRemoval.Applies(isThinned):
+	case !isExcused():
 		h.violate("no replica for the night", "after the %v", e)
 		e.violated = true
 	}
