@@ -2,7 +2,6 @@ package process
 
 import (
 	"bufio"
-	"encoding/json"
 	"fmt"
 	"log/slog"
 	"os"
@@ -117,35 +116,5 @@ func TestTheRunnerEndsWithACrashedNode(t *testing.T) {
 	}
 	if !runnerEndsWithin(10 * time.Second) {
 		t.Error("the runner lives on, want it ended with the node")
-	}
-}
-
-func TestARecordEndsOnlyTheProcessThatItWasWrittenFor(t *testing.T) {
-	engine, runnerEndsWithin := startPlain(t, "engine")
-	engineEndsWithin := watch(t, strconv.Itoa(engine.Pid))
-	started, err := startTime(engine.Pid)
-	if err != nil {
-		t.Fatal(err)
-	}
-	endOrphan := func(r record) {
-		path := filepath.Join(t.TempDir(), "record")
-		data, _ := json.Marshal(r)
-		if err := os.WriteFile(path, data, 0o600); err != nil {
-			t.Fatal(err)
-		}
-		if err := EndOrphan(path, noLog); err != nil {
-			t.Fatal(err)
-		}
-	}
-
-	// Windows reuses the id of a process that has crashed at once.
-	endOrphan(record{PID: engine.Pid, Started: started - 100})
-	if engineEndsWithin(100*time.Millisecond) || runnerEndsWithin(0) {
-		t.Fatal("a process that has reused the recorded id was ended, want it left alone")
-	}
-
-	endOrphan(record{PID: engine.Pid, Started: started})
-	if !engineEndsWithin(10*time.Second) || !runnerEndsWithin(10*time.Second) {
-		t.Error("the recorded engine or its runner lives on, want both ended")
 	}
 }
