@@ -22,9 +22,6 @@ func (f *clientFlags) savedClient(ctx context.Context, dir string) (*api.Client,
 	if f.cmd != nil && meansThisNode(f.cmd) {
 		return nil, fmt.Errorf("%w: run this command on a node, or name one with --api and --token", errOnlyConnects)
 	}
-	if f.cmd != nil && deletesOwnReplica(f.cmd) {
-		return nil, fmt.Errorf("%w: add --everywhere to delete the model on all nodes, or name one with --api and --token", errOnlyConnects)
-	}
 
 	entry, err := connect.FindSavedEntry(ctx, networkOf(ctx), dir)
 	if errors.Is(err, fs.ErrPermission) {
@@ -61,11 +58,4 @@ func meansThisNode(cmd *cobra.Command) bool {
 		return cmd.Flags().NArg() == 0
 	}
 	return false
-}
-
-// deletesOwnReplica reports whether a command is rm without --everywhere. That is about the entry node's own machine,
-// which the user of `ollamamax connect` has not chosen.
-func deletesOwnReplica(cmd *cobra.Command) bool {
-	everywhere, err := cmd.Flags().GetBool("everywhere")
-	return err == nil && !everywhere
 }

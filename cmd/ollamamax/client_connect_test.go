@@ -43,7 +43,7 @@ func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
 		{node.URL, "leave", "only connects"},
 		{node.URL, "drain --for 1h", "only connects"},
 		{node.URL, "engine rm x", "only connects"},
-		{node.URL, "rm m", "--everywhere"},
+		{node.URL, "rm m", ""},
 		{node.URL, "rm m --everywhere --yes", ""},
 		{other.URL, "doctor", "no node of the cluster"},
 		{other.URL, "models", "no node of the cluster"},
