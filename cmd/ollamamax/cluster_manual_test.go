@@ -111,10 +111,10 @@ func TestAManualNodeKeepsAndServesAModelThatIsDeletedElsewhere(t *testing.T) {
 		command(t, c.a, "place m --nodes a", 0, "on b stays", "models.manual")
 		c.wantHolders("m", "a b")
 
-		command(t, c.a, "rm m", 1, "b has models.manual")
+		command(t, c.a, "rm m", 1, "belongs to b")
 		c.wantHolders("m", "a b")
 		command(t, c.a, "rm m --everywhere --yes", 1, "still on b", "models.manual")
-		wantStatus(t, c.a.Ask("DELETE", "/api/delete", `{"model":"m"}`), 409, "b has models.manual")
+		wantStatus(t, c.a.Ask("DELETE", "/api/delete", `{"model":"m"}`), 409, "stays on b")
 		c.wantCalm()
 		wantServed(t, c.a, "m", c.b)
 
@@ -202,7 +202,7 @@ func TestTheConfirmationSaysThatAManualNodeKeepsItsReplica(t *testing.T) {
 func TestARefusedDeletionGivesItsAdviceOnce(t *testing.T) {
 	simulateManual(t, func(t *testing.T, c manualCluster) {
 		wantStatus(t, c.a.Ask("DELETE", "/api/delete", `{"model":"m"}`), 200)
-		if got := command(t, c.a, "rm m", 1, "stays on b"); strings.Count(got, "run `") != 1 {
+		if got := command(t, c.a, "rm m", 1, "belongs to b"); strings.Count(got, "run `") != 1 {
 			t.Errorf("got %q, want one command to run", got)
 		}
 	})

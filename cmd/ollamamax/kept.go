@@ -41,10 +41,6 @@ func keptByPull(ctx context.Context, c *api.Client, model string) (text string) 
 // that have kept it as an original.
 func keptByDelete(model string, before []holder, userOwned []string) (text string) {
 	for _, node := range userOwned {
-		if slices.ContainsFunc(before, func(h holder) bool { return h.Node.Name == node && h.Node.ManualModels }) {
-			text += keptText(model, api.Kept{Node: node, Why: "its node " + cluster.ManualOnly})
-			continue
-		}
 		const line = "\nThe model stays on %s: it is an original. To delete it, run `ollamamax rm %s --everywhere`."
 		text += fmt.Sprintf(line, node, cluster.Quote(runtime.GOOS, model))
 	}
