@@ -109,11 +109,7 @@ func usesPort(nodes []*cluster.Node, self *cluster.Node, port string) bool {
 		for t := range n.Targets() {
 			site := t.Engine.Site
 			if site == nil {
-				// An engine that the node starts itself (Ours) has no address while it is not running.
-				// In the second case, the engine may be at any port.
-				if n == self && t.IsMain() && !t.Engine.Ours {
-					return true
-				}
+				// An engine that the node starts itself has no address while it is not running.
 				continue
 			}
 
