@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // These apply while `token create` waits for new nodes.
@@ -149,10 +150,8 @@ func waitForNodes(ctx context.Context, out io.Writer, c *api.Client, t api.Token
 	lastResponse := time.Now()
 	joined := 0
 	for joined < t.Uses {
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, pollInterval) {
 			return nil
-		case <-time.After(pollInterval):
 		}
 
 		var status api.Status

@@ -10,6 +10,8 @@ import (
 	"os/exec"
 	"runtime"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // openBrowser opens a link in the browser. It passes the link in a file that only this user can read, because all users of a machine
@@ -43,9 +45,6 @@ func openBrowser(ctx context.Context, link string) error {
 	}
 
 	// The browser needs time to read the file before it is removed.
-	select {
-	case <-ctx.Done():
-	case <-time.After(5 * time.Second):
-	}
+	periodic.Sleep(ctx, 5*time.Second)
 	return nil
 }

@@ -24,6 +24,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 	"github.com/ollamamax/ollamamax/internal/node"
@@ -177,10 +178,8 @@ func (d *demo) keepRunning(ctx context.Context, n *demoNode, cmd *exec.Cmd) erro
 			d.printf("%s exited (%v) and will be restarted\n", n.name, exitErr)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, restartPause) {
 			return nil
-		case <-time.After(restartPause):
 		}
 		var err error
 		if cmd, err = d.start(n, ""); err != nil {

@@ -17,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
@@ -171,10 +172,8 @@ func (d *demo) askUntilForwarded(ctx context.Context, model string, limit int) (
 		}
 		stream.close()
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, forwardPause) {
 			return nil, ctx.Err()
-		case <-time.After(forwardPause):
 		}
 	}
 	return nil, errors.New("no node forwarded the request to another one")
@@ -245,10 +244,8 @@ func waitForResume(ctx context.Context, entry *demoNode, id string) (api.Request
 			}
 		}
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, resumePollInterval) {
 			return api.Request{}, ctx.Err()
-		case <-time.After(resumePollInterval):
 		}
 	}
 }
@@ -285,10 +282,8 @@ func (d *demo) printResponse(ctx context.Context, stream *demoResponse, progress
 		progress()
 
 		readingTime := time.Duration(len(stream.pieces[i])) * time.Second / readingSpeed
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, readingTime) {
 			return ctx.Err()
-		case <-time.After(readingTime):
 		}
 	}
 }

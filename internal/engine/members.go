@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
@@ -187,16 +188,12 @@ func (m *member) awaitRemoval(ctx context.Context) bool {
 	}
 
 	// The loop waits before its first check, because a request may have picked the engine just before its removal.
-	for {
-		select {
-		case <-ctx.Done():
-			return false
-		case <-time.After(checkRemovedEvery):
-		}
+	for periodic.Sleep(ctx, checkRemovedEvery) {
 		if m.Idle() {
 			return true
 		}
 	}
+	return false
 }
 
 // cleanUp drops the member that has ended, if one is given. If no other member uses the folder, it ends any process left over from a

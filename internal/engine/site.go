@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
@@ -62,10 +63,8 @@ func (e *Engine) onOtherMachine() bool {
 func (e *Engine) watchSite(ctx context.Context) {
 	for {
 		e.findSite(ctx)
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, locateEvery) {
 			return
-		case <-time.After(locateEvery):
 		}
 	}
 }

@@ -92,10 +92,7 @@ func (g *Guard) Run(ctx context.Context) {
 		}
 		g.save()
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(minReportInterval):
-		}
+		periodic.Sleep(ctx, minReportInterval)
 	}
 }
 

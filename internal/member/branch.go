@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // The history of the replicated State can split into branches in two ways. A recovery begins a new incarnation of the cluster, which has
@@ -97,10 +98,8 @@ func (m *Member) changeBranch(ctx context.Context) {
 
 		m.log.Error("cannot open the cluster state: this node still serves requests, but takes no part in configuration changes",
 			"err", err)
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, reopenEvery) {
 			return
-		case <-time.After(reopenEvery):
 		}
 	}
 }

@@ -218,10 +218,8 @@ func (m *Member) Transfer(ctx context.Context, to cluster.NodeID) error {
 			return err
 		}
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, transferRetryEvery) {
 			return err
-		case <-time.After(transferRetryEvery):
 		}
 	}
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/member/join"
 )
 
@@ -85,10 +86,8 @@ func (m *Member) awaitCluster(ctx context.Context) (*membership, error) {
 			m.log.Warn("waiting for a cluster", "why", why)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, askBySecretEvery) {
 			return nil, errors.New("stopped while waiting for a cluster")
-		case <-time.After(askBySecretEvery):
 		}
 	}
 }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
@@ -32,10 +33,8 @@ func (n *Node) applyBoth(requestCtx context.Context, first, second cluster.Comma
 			return n.member.SpreadAfter(requestCtx, err)
 		}
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, applyRetryEvery) {
 			return err
-		case <-time.After(applyRetryEvery):
 		}
 	}
 }

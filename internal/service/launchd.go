@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // launchd is the service manager of macOS. file is the path of the service's plist.
@@ -74,10 +75,7 @@ func (launchd) stop(ctx context.Context, s Service) error {
 	ctx, cancel := context.WithTimeout(ctx, stopTimeout)
 	defer cancel()
 	for run(ctx, "launchctl", "print", "system/"+s.name()) == nil {
-		select {
-		case <-ctx.Done():
-		case <-time.After(time.Second / 4):
-		}
+		periodic.Sleep(ctx, time.Second/4)
 	}
 
 	// The command also fails once the time is up.

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // releaseLag is how long a lender needs to end a server, and to report that its memory is free.
@@ -75,10 +76,7 @@ func (g *group) evict(victims []*reservation) {
 		}
 	}
 
-	select {
-	case <-g.ctx.Done():
-	case <-time.After(releaseLag):
-	}
+	periodic.Sleep(g.ctx, releaseLag)
 }
 
 // takeEvictionRequest reports whether another model waits for this memory. It consumes that model's request.

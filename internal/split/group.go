@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -209,10 +210,7 @@ func (g *group) planAndRun(history *planHistory, known []lender) error {
 	// A model that stays whole is still planned again from time to time, because a GPU may fail.
 	if plan.Whole {
 		g.setState(state{whole: true, text: plan.Text})
-		select {
-		case <-g.ctx.Done():
-		case <-time.After(planEvery):
-		}
+		periodic.Sleep(g.ctx, planEvery)
 		return nil
 	}
 
@@ -306,10 +304,8 @@ func (g *group) unload() {
 // cancelled when that client gives up, and the next request would start it again.
 func (g *group) load(ctx context.Context, e Engine, text string) {
 	for !isResponding(e) && e.Crashes() < maxCrashes {
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, pollInterval) {
 			return
-		case <-time.After(pollInterval):
 		}
 	}
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // lostError says which lender a plan has lost.
@@ -109,10 +110,7 @@ func (g *group) borrow(lender cluster.NodeID, asked cluster.LoanRequest) (Loan, 
 	}
 	go func() {
 		for isAlive() && ctx.Err() == nil {
-			select {
-			case <-ctx.Done():
-			case <-time.After(pollInterval):
-			}
+			periodic.Sleep(ctx, pollInterval)
 		}
 		cancel()
 	}()

@@ -262,10 +262,8 @@ func (r *Runner) Serve(req *http.Request) (*http.Response, error) {
 		}
 
 		// The model has just been split, and Run has yet to start its group.
-		select {
-		case <-req.Context().Done():
+		if !periodic.Sleep(req.Context(), pollInterval) {
 			return nil, context.Cause(req.Context())
-		case <-time.After(pollInterval):
 		}
 	}
 }

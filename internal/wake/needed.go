@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // WakeVoters wakes the sleeping voters if the others have no quorum, and waits for a leader. Once they are awake, it waits at most as long
@@ -46,9 +47,6 @@ func (w *Waker) WakeLenders(ctx context.Context) bool {
 // wakeUntil calls wake with ever newer Views until it returns true, or ctx ends.
 func (w *Waker) wakeUntil(ctx context.Context, wake func(*cluster.View) (done bool)) {
 	for ctx.Err() == nil && !wake(w.deps.View()) {
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		periodic.Sleep(ctx, 100*time.Millisecond)
 	}
 }

@@ -318,10 +318,7 @@ func (s *Sleeper) suspend(ctx context.Context, command []string) error {
 // wait waits, and reports whether the machine slept meanwhile. It uses the wall clock, because the monotonic clock stops during sleep.
 func wait(ctx context.Context, d time.Duration) (slept bool) {
 	began := time.Now().Round(0)
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
+	periodic.Sleep(ctx, d)
 	return time.Since(began) > d+minSleep
 }
 

@@ -21,6 +21,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // maxResponse bounds a response, in bytes. The largest has a chat template.
@@ -202,13 +203,7 @@ func (s *Server) call(ctx context.Context, path string, body map[string]any) (gj
 
 // awaitClosed returns when a server has closed its port, or ctx has ended.
 func awaitClosed(ctx context.Context, address string) {
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-time.After(time.Second):
-		}
-
+	for periodic.Sleep(ctx, time.Second) {
 		conn, err := new(net.Dialer).DialContext(ctx, "tcp", address)
 		if err != nil {
 			return

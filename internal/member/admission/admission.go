@@ -20,6 +20,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // askEvery is the shortest time between two rounds of questions to the voters.
@@ -120,10 +121,8 @@ func (g *Gate) Run(ctx context.Context) {
 		}
 
 		g.askWhoBelongs(ctx)
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, askEvery) {
 			return
-		case <-time.After(askEvery):
 		}
 	}
 }

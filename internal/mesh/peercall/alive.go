@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const checkAliveEvery = 250 * time.Millisecond
@@ -15,13 +16,7 @@ const checkAliveEvery = 250 * time.Millisecond
 func WhileAlive(ctx context.Context, view func() *cluster.View, id cluster.NodeID) (alive context.Context, cancel func()) {
 	alive, abort := context.WithCancelCause(ctx)
 	go func() {
-		for {
-			select {
-			case <-alive.Done():
-				return
-			case <-time.After(checkAliveEvery):
-			}
-
+		for periodic.Sleep(alive, checkAliveEvery) {
 			if n := view().Node(id); n != nil && n.Condition == cluster.Dead {
 				abort(fmt.Errorf("node %s is offline: %w", n.Name, ErrNoResponse))
 			}

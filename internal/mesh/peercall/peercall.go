@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 var (
@@ -207,9 +208,7 @@ func CatchUp(ctx context.Context, state func() *cluster.State, version uint64) {
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	for state().Version < version {
-		select {
-		case <-time.After(10 * time.Millisecond):
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, 10*time.Millisecond) {
 			return
 		}
 	}

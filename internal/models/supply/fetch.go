@@ -97,9 +97,7 @@ func (x *Supplier) fetch(ctx context.Context, s *Supply) error {
 			}
 		}
 
-		select {
-		case <-time.After(LookEvery):
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, LookEvery) {
 			return context.Cause(ctx)
 		}
 	}

@@ -140,10 +140,7 @@ func receive(ctx context.Context, s *socket, to chan<- packet) {
 		}
 		if err != nil {
 			// The network is down, so the next read would fail at once too.
-			select {
-			case <-time.After(time.Second):
-			case <-ctx.Done():
-			}
+			periodic.Sleep(ctx, time.Second)
 			continue
 		}
 

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
@@ -36,10 +37,7 @@ const agreementLag = 3 * time.Second
 func BorrowAsNewHead(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string, asked cluster.LoanRequest) (*Loan, error) {
 	l, err := Borrow(ctx, mesh, lender, group, asked)
 	for began := time.Now(); errors.Is(err, cluster.ErrNotAllowed) && time.Since(began) < agreementLag; {
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		periodic.Sleep(ctx, 100*time.Millisecond)
 		l, err = Borrow(ctx, mesh, lender, group, asked)
 	}
 	return l, err

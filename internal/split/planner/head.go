@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/split"
 )
@@ -160,9 +161,6 @@ func (p *Planner) Await(ctx context.Context, model string) {
 			return
 		}
 
-		select {
-		case <-ctx.Done():
-		case <-time.After(100 * time.Millisecond):
-		}
+		periodic.Sleep(ctx, 100*time.Millisecond)
 	}
 }
