@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -116,10 +117,7 @@ func (e *Engine) sendAndNoteModel(r *http.Request, model string) (*http.Response
 
 // requestProbe asks for a probe of the loaded models, unless one is already due.
 func (c *contexts) requestProbe() {
-	select {
-	case c.probeRequests <- struct{}{}:
-	default:
-	}
+	periodic.Wake(c.probeRequests)
 }
 
 // takeServedWithDefault returns and resets the models that have just served a request with their default context length, so that a probe

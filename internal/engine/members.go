@@ -64,10 +64,7 @@ func (s *Set) replaceMembers(entries []Other) {
 	}
 
 	// This wakes runMembers, which starts the new members.
-	select {
-	case s.changed <- struct{}{}:
-	default:
-	}
+	periodic.Wake(s.changed)
 }
 
 // newMember returns the member for an entry, without starting it. If one of the earlier members has its name, it succeeds that one.

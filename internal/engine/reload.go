@@ -14,6 +14,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
@@ -137,10 +138,7 @@ func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 
 // requestRestart asks supervise to restart the engine's process, unless such a request is already pending.
 func (e *Engine) requestRestart() {
-	select {
-	case e.restartRequests <- struct{}{}:
-	default:
-	}
+	periodic.Wake(e.restartRequests)
 }
 
 // tryDrain blocks new requests if the engine is idle, and returns true. With force, it blocks them at once and waits until the current

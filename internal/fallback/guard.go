@@ -97,10 +97,7 @@ func (g *Guard) Run(ctx context.Context) {
 }
 
 func (g *Guard) wake() {
-	select {
-	case g.news <- struct{}{}:
-	default:
-	}
+	periodic.Wake(g.news)
 }
 
 func (g *Guard) reports() map[string]report {

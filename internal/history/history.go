@@ -14,6 +14,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Entries are encoded into blocks, which wait in memory and are then written together.
@@ -73,12 +74,12 @@ func (s *Store) Add(e api.HistoryEntry) {
 		s.pending = append(s.pending, block{data: make([]byte, 0, blockSize+blockSlack)})
 		s.pending = keepNewest(s.pending)
 		if n >= maxPending/2 {
-			signal(s.full)
+			periodic.Wake(s.full)
 		}
 	}
 
 	s.pending[len(s.pending)-1].add(&e)
-	signal(s.added)
+	periodic.Wake(s.added)
 }
 
 // clientName replaces a loopback address, which is the same on every node, with this node's name.
@@ -88,14 +89,6 @@ func (s *Store) clientName(address string) string { return cluster.ClientName(ad
 func keepNewest(blocks []block) []block {
 	excess := max(0, len(blocks)-maxPending)
 	return slices.Delete(blocks, 0, excess)
-}
-
-// signal sends on c without blocking.
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }
 
 // Run saves new entries until ctx ends. It runs no timer while there is nothing to save.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
@@ -103,10 +104,7 @@ func (n *nvidia) run(ctx context.Context) {
 	n.kill()
 	close(n.running)
 	n.running = nil
-	select {
-	case n.finished <- struct{}{}:
-	default:
-	}
+	periodic.Wake(n.finished)
 }
 
 // stop kills nvidia-smi if it is running.

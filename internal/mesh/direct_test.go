@@ -16,6 +16,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
@@ -110,7 +111,7 @@ func TestHeartbeatsMoveWithoutAFailureAndThePeerFollows(t *testing.T) {
 	run := func(h, peer *Host) {
 		beat, err := NewHeartbeats(h, HeartbeatHooks{
 			Members:       func() []cluster.NodeID { return []cluster.NodeID{peer.ID()} },
-			Heard:         func(cluster.NodeID) { signal(heard) },
+			Heard:         func(cluster.NodeID) { periodic.Wake(heard) },
 			EntryReceived: func(cluster.NodeID) {},
 			Closed: func(_ cluster.NodeID, err error) {
 				if ctx.Err() == nil && !errors.Is(err, ErrNoListener) && !IsTimeout(err) {

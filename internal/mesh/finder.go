@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Discovery says how a node finds members whose addresses have changed. It is a part of the configuration tree under p2p.
@@ -140,7 +141,7 @@ func NewFinder(config Discovery, host *Host, members func() []cluster.NodeID) *F
 }
 
 // Notify says that the members have changed, or that one cannot be reached. It never blocks.
-func (f *Finder) Notify() { signal(f.notified) }
+func (f *Finder) Notify() { periodic.Wake(f.notified) }
 
 // AddRendezvousHints takes the addresses at which a member reaches the others, for the rendezvous strategy. The caller must not change addrs afterwards.
 func (f *Finder) AddRendezvousHints(by cluster.NodeID, addrs map[cluster.NodeID][]string) {

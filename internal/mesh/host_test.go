@@ -20,6 +20,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
@@ -195,7 +196,7 @@ func TestAStrangerWhoOpensTooManyStreamsIsCutOff(t *testing.T) {
 	reason := "not a member"
 	p.refusal.Store(&reason)
 	cut := make(chan struct{}, 1)
-	b.p2p.Network().Notify(&network.NotifyBundle{DisconnectedF: func(network.Network, network.Conn) { signal(cut) }})
+	b.p2p.Network().Notify(&network.NotifyBundle{DisconnectedF: func(network.Network, network.Conn) { periodic.Wake(cut) }})
 	open := stranger(t, b)
 	allowFewStreams(b, cluster.NodeID(b.strangers()[0].RemotePeer().String()))
 	for range 4 {

@@ -108,7 +108,7 @@ func (t *traversal) observe() error {
 			t.fresh = slices.DeleteFunc(t.fresh, func(c network.Conn) bool { return c == done.Conn || c.IsClosed() })
 			t.fresh = append(t.fresh, done.Conn)
 			t.mu.Unlock()
-			signal(t.wake)
+			periodic.Wake(t.wake)
 		}
 	})
 	return nil
@@ -338,12 +338,4 @@ func (g gatedHost) SetStreamHandler(name protocol.ID, handler network.StreamHand
 			s.Conn().Close()
 		}
 	})
-}
-
-// signal wakes the receiver of a buffered channel, without blocking.
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
 }

@@ -71,7 +71,7 @@ func (t *traversal) mapPorts(ctx context.Context) {
 			r = nil
 		}
 		t.mu.Unlock()
-		signal(t.wake)
+		periodic.Wake(t.wake)
 	}
 
 	// ctx has ended, so closing the ports needs a context of its own.

@@ -17,6 +17,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // A node finds out whether other networks can connect to it with libp2p's AutoNAT, in which it asks a member to dial it back.
@@ -180,7 +181,7 @@ func (t *traversal) askAutoNAT(ctx context.Context, server peer.ID, addrs []ma.M
 	client := autonat.NewAutoNATClient(t.h.p2p, func() []ma.Multiaddr { return t.h.announcedAddrs(addrs) }, nil)
 	err := client.DialBack(ctx, server)
 
-	defer signal(t.wake)
+	defer periodic.Wake(t.wake)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	switch {

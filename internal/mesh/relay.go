@@ -19,6 +19,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // RelayMode is the value of Config.Relay.
@@ -216,7 +217,7 @@ func (t *traversal) renew(ctx context.Context, r *reservation) {
 		t.h.log.Debug("cannot get a reservation on a relay", "relay", r.conn.RemotePeer(), "err", err)
 	}
 	if newlyHeld {
-		signal(t.wake)
+		periodic.Wake(t.wake)
 		t.dialMembers(ctx)
 	}
 }

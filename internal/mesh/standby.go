@@ -14,6 +14,7 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
 
@@ -157,7 +158,7 @@ func (h *Host) connectStandby(ctx context.Context, p peer.ID, a ma.Multiaddr) {
 	added := make(chan struct{}, 1)
 	stopWatching := h.Watch(func(id cluster.NodeID) {
 		if string(id) == p.String() {
-			signal(added)
+			periodic.Wake(added)
 		}
 	})
 	defer stopWatching()

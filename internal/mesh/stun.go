@@ -16,6 +16,8 @@ import (
 	ma "github.com/multiformats/go-multiaddr"
 	"github.com/pion/stun/v3"
 	"golang.org/x/time/rate"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -69,7 +71,7 @@ func (t *traversal) askSTUN(ctx context.Context) {
 			outside, _ = port.askAny(ctx, relays)
 		}
 
-		defer signal(t.wake)
+		defer periodic.Wake(t.wake)
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		t.stun.err = ""

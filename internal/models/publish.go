@@ -56,10 +56,7 @@ func (m *Models) Published() Published {
 
 // Rescan triggers a scan of the engine's models, because they may have changed. It never blocks.
 func (m *Models) Rescan() {
-	select {
-	case m.scanRequests <- struct{}{}:
-	default:
-	}
+	periodic.Wake(m.scanRequests)
 }
 
 // listing is a result of Deps.EngineModels.
@@ -238,10 +235,7 @@ func (m *Models) blobsOfAll(models map[string]bool) map[string]bool {
 
 // publishSoon has keepPublishing call publish. It never blocks.
 func (m *Models) publishSoon() {
-	select {
-	case m.publishRequests <- struct{}{}:
-	default:
-	}
+	periodic.Wake(m.publishRequests)
 }
 
 // keepPublishing publishes arriving blobs in batches, until ctx ends. Each publication looks at all blobs, and a model may have thousands.

@@ -106,10 +106,7 @@ func (n *Node) requestFreshView() <-chan struct{} {
 	}
 
 	f.began = now
-	select {
-	case f.rounds <- struct{}{}:
-	default:
-	}
+	periodic.Wake(f.rounds)
 	return f.ready
 }
 

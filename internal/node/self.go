@@ -48,10 +48,7 @@ func (n *Node) viewPublished(urgent bool) {
 	}
 	n.activateOnChange()
 
-	select {
-	case n.viewChanged <- struct{}{}:
-	default:
-	}
+	periodic.Wake(n.viewChanged)
 	n.promptCache.Notify()
 	n.presence.Notify()
 	n.settings.Notify()

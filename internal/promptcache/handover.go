@@ -53,7 +53,7 @@ func (k *Keeper) queueStandbyCopy(f *File) {
 	waiting := k.handover.standby
 	excess := max(len(waiting)-maxFiles, 0)
 	k.handover.standby = append(waiting[excess:], f.ID)
-	signal(k.toCopy)
+	periodic.Wake(k.toCopy)
 }
 
 // copyToOthers makes the standby copies, one at a time, until ctx ends. It skips files that a later turn has replaced meanwhile.

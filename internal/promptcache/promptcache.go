@@ -35,6 +35,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
@@ -156,14 +157,7 @@ func (k *Keeper) Configure(cfg Config) {
 func (k *Keeper) Place() Place { return *k.place.Load() }
 
 // Notify says that the View or the State has changed. It never blocks.
-func (k *Keeper) Notify() { signal(k.news) }
-
-func signal(c chan<- struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (k *Keeper) Notify() { periodic.Wake(k.news) }
 
 // changed raises the version of this node's list of files, so that the other nodes fetch it again.
 func (k *Keeper) changed() {

@@ -141,10 +141,7 @@ func (g *group) addWaiters(more int) {
 	g.waiting += more
 	g.mu.Unlock()
 
-	select {
-	case g.waitersChanged <- struct{}{}:
-	default:
-	}
+	periodic.Wake(g.waitersChanged)
 }
 
 // retireEngine keeps later requests from using the engine, so that it can be stopped. It returns false if a request has just

@@ -57,7 +57,7 @@ func (b *Builder) noteUnknown(before, now *cluster.View) {
 	}
 	if slices.ContainsFunc(now.Nodes, isUnknown) {
 		now.LearningUntil = b.learnUntil
-		signal(b.learning)
+		periodic.Wake(b.learning)
 	}
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
@@ -39,7 +40,7 @@ func (b *Builder) read(id cluster.NodeID) (last saved) {
 func (b *Builder) saveSoon(id cluster.NodeID) {
 	b.unsaved[id] = true
 	delete(b.restarted, id)
-	signal(b.saving)
+	periodic.Wake(b.saving)
 }
 
 // saveRestarted saves one of the nodes that have restarted with the same version and models. Their files hardly change, so they are

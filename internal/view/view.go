@@ -125,14 +125,7 @@ func (b *Builder) Changes(since uint64) (version uint64, data []byte) {
 }
 
 // Touch asks for a new View. It never blocks.
-func (b *Builder) Touch() { signal(b.changed) }
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
-	}
-}
+func (b *Builder) Touch() { periodic.Wake(b.changed) }
 
 // Run publishes a new View after each Touch, and when a load or other stats have changed, until ctx ends.
 func (b *Builder) Run(ctx context.Context) {

@@ -150,10 +150,7 @@ func (w *Waker) Wake(n *cluster.Node) {
 	}
 
 	w.waking[n.ID] = &attempt{began: time.Now()}
-	select {
-	case w.news <- struct{}{}:
-	default:
-	}
+	periodic.Wake(w.news)
 }
 
 // mayWake reports whether packets may be sent for a node, which may be nil.

@@ -7,14 +7,12 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Notify says that the cluster's values may have changed. It never blocks.
 func (s *Settings) Notify() {
-	select {
-	case s.notified <- struct{}{}:
-	default:
-	}
+	periodic.Wake(s.notified)
 }
 
 // FollowCluster calls Sync after each Notify, until ctx ends.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -74,10 +75,7 @@ func (w *Caller) Follow(now time.Time, alarms, all []cluster.Incident) {
 	})
 
 	if len(w.alerts) > 0 || w.unsaved {
-		select {
-		case w.wake <- struct{}{}:
-		default:
-		}
+		periodic.Wake(w.wake)
 	}
 }
 

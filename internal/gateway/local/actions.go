@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // This file connects package residency to the clock and to the engine.
@@ -26,10 +27,7 @@ func (e *Engines) step(event residency.Event) (answer residency.Action) {
 		case residency.WakeAt:
 			e.timer.Reset(a.At.Sub(now))
 		case residency.List:
-			select {
-			case e.needsList <- struct{}{}:
-			default:
-			}
+			periodic.Wake(e.needsList)
 		case residency.Load:
 			e.loads = append(e.loads, a)
 		case residency.NoteUse:

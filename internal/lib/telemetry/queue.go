@@ -8,6 +8,8 @@ import (
 	"time"
 
 	sdk "go.opentelemetry.io/otel/sdk/trace"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -46,10 +48,7 @@ func (q *queue) OnEnd(span sdk.ReadOnlySpan) {
 	}
 
 	if len(q.spans) >= batchSpans {
-		select {
-		case q.filled <- struct{}{}:
-		default:
-		}
+		periodic.Wake(q.filled)
 	}
 }
 

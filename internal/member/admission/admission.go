@@ -65,10 +65,7 @@ func (g *Gate) Admit(id cluster.NodeID) error {
 		}
 
 		// The peer is refused for now, but Run asks the voters about it. If the channel is full, Run is about to do so anyway.
-		select {
-		case g.unknown <- struct{}{}:
-		default:
-		}
+		periodic.Wake(g.unknown)
 	}
 
 	if errors.Is(err, cluster.ErrBarred) {

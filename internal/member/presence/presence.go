@@ -18,6 +18,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -192,10 +193,7 @@ func (t *Tracker) Missed(absence time.Duration) {
 
 // Notify says that there is a new View. It never blocks.
 func (t *Tracker) Notify() {
-	select {
-	case t.viewChanged <- struct{}{}:
-	default:
-	}
+	periodic.Wake(t.viewChanged)
 }
 
 // Run follows the clock and the peers until ctx ends. Then it records a clean stop.

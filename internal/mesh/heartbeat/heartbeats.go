@@ -110,14 +110,14 @@ func New(config Config, transport mesh.Transport, deps Deps) (*Heartbeats, error
 }
 
 // MembersChanged says that Members has changed. It never blocks.
-func (h *Heartbeats) MembersChanged() { signal(h.newMembers) }
+func (h *Heartbeats) MembersChanged() { periodic.Wake(h.newMembers) }
 
 // Notify sends every peer a heartbeat now, because Pulse or Entry have changed. It never blocks.
 func (h *Heartbeats) Notify() {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for s := range h.streams {
-		signal(s.due)
+		periodic.Wake(s.due)
 	}
 }
 
@@ -127,7 +127,7 @@ func (h *Heartbeats) NotifyPeers(ids []cluster.NodeID) {
 	defer h.mu.Unlock()
 	for s, peer := range h.streams {
 		if slices.Contains(ids, peer) {
-			signal(s.due)
+			periodic.Wake(s.due)
 		}
 	}
 }
@@ -238,13 +238,6 @@ func (h *Heartbeats) connected(id cluster.NodeID) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if p := h.peers[id]; p != nil {
-		signal(p.reachable)
-	}
-}
-
-func signal(c chan struct{}) {
-	select {
-	case c <- struct{}{}:
-	default:
+		periodic.Wake(p.reachable)
 	}
 }

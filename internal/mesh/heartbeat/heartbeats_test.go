@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/meshtest"
 )
@@ -47,7 +48,7 @@ func newBeater(t *testing.T, transport mesh.Transport, boot uint64, members ...c
 		at: make(map[cluster.NodeID]time.Time), entries: make(map[cluster.NodeID]string),
 		pulls: make(map[cluster.NodeID]int), closed: make(map[cluster.NodeID][]error),
 	}
-	locked := func(fn func()) { b.mu.Lock(); defer b.mu.Unlock(); fn(); signal(b.told) }
+	locked := func(fn func()) { b.mu.Lock(); defer b.mu.Unlock(); fn(); periodic.Wake(b.told) }
 	var err error
 	b.hb, err = New(Config{Boot: boot}, transport, Deps{
 		Members: func() (m []cluster.NodeID) { locked(func() { m = b.members }); return m },

@@ -48,9 +48,9 @@ func newHeartbeatPeer(h *Heartbeats, id cluster.NodeID) *heartbeatPeer {
 // keepConnected dials the peer whenever there is no stream with it, until ctx ends.
 func (p *heartbeatPeer) keepConnected(ctx context.Context) {
 	// This signal causes the first dial.
-	signal(p.lost)
+	periodic.Wake(p.lost)
 	// If the member leaves and returns, this call may take the signal meant for its new keepConnected. So it leaves one behind.
-	defer signal(p.lost)
+	defer periodic.Wake(p.lost)
 
 	for {
 		select {
@@ -185,7 +185,7 @@ func (p *heartbeatPeer) removeStream(ctx context.Context, conn net.Conn, err err
 	if p.accepted != nil || p.dialed != nil {
 		return
 	}
-	signal(p.lost)
+	periodic.Wake(p.lost)
 	if ctx.Err() == nil {
 		p.h.deps.Closed(p.id, err)
 	}

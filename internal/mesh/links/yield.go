@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Yield returns a listener for model transfers. What its connections write leaves room on the link for all other traffic. A Write may
@@ -97,10 +98,7 @@ func (c *yieldingConn) Write(b []byte) (written int, err error) {
 		n, err = c.Conn.Write(b[written : written+granted])
 		written += n
 
-		select {
-		case c.pacer.wrote <- struct{}{}:
-		default:
-		}
+		periodic.Wake(c.pacer.wrote)
 	}
 	return written, err
 }

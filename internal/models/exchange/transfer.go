@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
 
@@ -391,10 +392,7 @@ func (t *Transfer) finishRequest(s *source, err error) {
 	}
 
 	// Wake Run, so that it sends the next request.
-	select {
-	case t.ended <- struct{}{}:
-	default:
-	}
+	periodic.Wake(t.ended)
 }
 
 // silentError returns ErrNobody with the last errors of the sources. The caller holds the lock.

@@ -335,10 +335,7 @@ func (l *loan) measure() (suspended bool) {
 		l.cpuTime = t.User + t.System
 	}
 	if l.cpuTime != before {
-		select {
-		case l.computes <- struct{}{}:
-		default:
-		}
+		periodic.Wake(l.computes)
 	}
 
 	status, err := p.Status()
