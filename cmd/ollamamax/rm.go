@@ -64,7 +64,7 @@ func printDeletion(out io.Writer, m api.Model, manualNodes []string) {
 
 func agreesToDelete(cmd *cobra.Command) bool {
 	answer := askUser(cmd.Context(), cmd.InOrStdin(), cmd.ErrOrStderr(), "This cannot be undone. Delete it? [y/N] ")
-	return answer == "y" || answer == "yes"
+	return isYes(answer)
 }
 
 // deleteEverywhere deletes the replicas that m lists. It fails if the model remains anywhere.

@@ -80,7 +80,7 @@ func (c *Control) guardLastReplicas(next func(*http.Request) (int, any, error)) 
 		case len(lastReplicas) == 0:
 			c.fail(w, http.StatusConflict, &api.Error{
 				Code:    api.CodeLastLender,
-				Message: strings.Join(splitModels, ", ") + " cannot run without the memory that " + nameOf(v, id) + " provides",
+				Message: strings.Join(splitModels, ", ") + " cannot run without the memory that " + v.NameOrID(id) + " provides",
 				Hint:    "set engine.lend on another node first, or continue with --force",
 			})
 		case params["copy"]:
@@ -118,7 +118,7 @@ func lastReplicaError(v *cluster.View, id cluster.NodeID, models []cluster.Model
 	if who.Key == "" {
 		hint += ". In the API, add ?copy=true or ?force=true; access.mode: trusted skips this check"
 	}
-	return &api.Error{Code: api.CodeLastCopy, Message: "only " + nameOf(v, id) + " can serve " + strings.Join(names, ", "), Hint: hint}
+	return &api.Error{Code: api.CodeLastCopy, Message: "only " + v.NameOrID(id) + " can serve " + strings.Join(names, ", "), Hint: hint}
 }
 
 // withReplicaGuard adds the parameters and the response of guardLastReplicas to a route's description.
@@ -201,7 +201,7 @@ func (c *Control) apply(r *http.Request, command cluster.Command) error {
 
 func (c *Control) leader(w http.ResponseWriter, r *http.Request) {
 	v := c.deps.View()
-	c.show(w, r, http.StatusOK, api.Leader{Leader: nameOf(v, v.Leader), ID: v.Leader, Term: v.Term})
+	c.show(w, r, http.StatusOK, api.Leader{Leader: v.NameOrID(v.Leader), ID: v.Leader, Term: v.Term})
 }
 
 func (c *Control) transferLeadership(r *http.Request) (int, any, error) {

@@ -143,19 +143,7 @@ func DigestOf(data []byte) string {
 
 // IsDigest reports whether text consists of 64 lower-case hexadecimal digits.
 func IsDigest(text string) bool {
-	if len(text) != 2*sha256.Size {
-		return false
-	}
-
-	for i := range len(text) {
-		c := text[i]
-		isDigit := '0' <= c && c <= '9'
-		isHexLetter := 'a' <= c && c <= 'f'
-		if !isDigit && !isHexLetter {
-			return false
-		}
-	}
-	return true
+	return len(text) == 2*sha256.Size && strings.Trim(text, "0123456789abcdef") == ""
 }
 
 // CutDigest removes the prefix "sha256:" from a digest, or "sha256-", which file names have. It reports whether the text was such a digest.
