@@ -190,7 +190,7 @@ func (m *Models) expectedModels(paused map[string]bool) map[string]bool {
 	models := m.downloadingModels(paused)
 	view := m.deps.View()
 	for _, desired := range m.deps.State().Models {
-		if desired.Deleted != nil || !allowsNode(desired, m.deps.Self) {
+		if desired.Deleted != nil || !desired.ListsNode(m.deps.Self) {
 			continue
 		}
 

@@ -45,5 +45,5 @@ func isAllowed(n *cluster.Node, desired cluster.Desired) bool {
 			return false
 		}
 	}
-	return len(desired.Nodes) == 0 || slices.Contains(desired.Nodes, n.ID)
+	return desired.ListsNode(n.ID)
 }
