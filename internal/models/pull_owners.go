@@ -68,7 +68,7 @@ func (p *pull) protectedReplicas(model stock.Model) (protected []cluster.Replica
 
 	for _, r := range view.Replicas(p.key) {
 		isOtherVersion := r.Model.Digest != "" && !r.Is(model.Model) && !p.variants.Has(r.Model.Digest)
-		isCreated := desired.Made && r.Model.Digest == desired.Digest
+		isCreated := desired.IsCreated(r.Model.Digest)
 
 		// No pull replaces a variant for another runner on another node.
 		isReached := r.Model.MLX() == isMLX || r.Node.ID == view.Self || isCreated
