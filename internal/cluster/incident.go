@@ -85,3 +85,6 @@ func (i Incident) OverAfter(at time.Time) (over time.Time, ok bool) {
 	}
 	return time.Time{}, false
 }
+
+// NeedsAttention reports whether the incident is open, and more than a notice.
+func (i *Incident) NeedsAttention() bool { return i.Ended == nil && i.Severity != Notice }

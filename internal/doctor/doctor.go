@@ -144,7 +144,7 @@ func diagnoseFaults(faults []cluster.Incident, add, warn addFunc) {
 	}
 
 	for _, f := range faults {
-		if f.Ended != nil || f.Severity == cluster.Notice || slices.Contains(checkedDirectly, f.Class) {
+		if !f.NeedsAttention() || slices.Contains(checkedDirectly, f.Class) {
 			continue
 		}
 		where := "cluster"

@@ -179,7 +179,7 @@ func hasIdleNVIDIA(n *cluster.Node) bool {
 func hasFault(faults []cluster.Incident, n *cluster.Node, classes ...cluster.FaultClass) bool {
 	return slices.ContainsFunc(faults, func(f cluster.Incident) bool {
 		affectsNode := slices.ContainsFunc(f.Machines, func(m cluster.Affected) bool { return m.ID == n.ID })
-		isPrinted := f.Ended == nil && f.Severity != cluster.Notice
+		isPrinted := f.NeedsAttention()
 		return affectsNode && isPrinted && slices.Contains(classes, f.Class)
 	})
 }

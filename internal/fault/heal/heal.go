@@ -90,7 +90,7 @@ func Next(in Input) (next []Treatment) {
 	faulty := map[cluster.NodeID]bool{}
 	for _, i := range in.Incidents {
 		for _, m := range i.Machines {
-			if i.Ended == nil && i.Severity != cluster.Notice {
+			if i.NeedsAttention() {
 				faulty[m.ID] = true
 			}
 		}
@@ -149,7 +149,7 @@ func Suspended(v *cluster.View, incidents []cluster.Incident, i *cluster.Inciden
 
 	faulty := map[cluster.NodeID]bool{}
 	for _, other := range incidents {
-		if other.Ended != nil || other.Severity == cluster.Notice {
+		if !other.NeedsAttention() {
 			continue
 		}
 		unrelated := other.Class == cluster.DiskFull || (other.Class == cluster.ModelFails && i.Class != cluster.ModelFails)

@@ -109,7 +109,7 @@ func newCall(i cluster.Incident, needsApproval bool) Call {
 		// The leader proposes a repair only later, so the text cannot name one yet.
 		text += " `ollamamax faults` may ask you to approve a repair."
 	}
-	return Call{Text: text, Content: text, Over: i.Ended != nil || i.Severity == cluster.Notice, Fault: i}
+	return Call{Text: text, Content: text, Over: !i.NeedsAttention(), Fault: i}
 }
 
 // post calls the webhook once. A call that has failed may still have arrived, which mayHaveArrived reports.
