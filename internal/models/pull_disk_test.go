@@ -43,7 +43,7 @@ func TestTheEngineTriesADetachedPullThatTheClusterHasRefused(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		if _, held := a.desiredAndHeld("m:latest"); held != 1 {
-			t.Errorf("%d nodes have the model; failed pulls: %v", held, a.FailedPulls())
+			t.Errorf("%d nodes have the model; failed pulls: %v", held, a.Failures())
 		}
 	})
 }

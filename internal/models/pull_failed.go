@@ -12,31 +12,46 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// A detached pull runs in the background once its download has begun. No client reads its error, so the entry node reports it as a fault.
+// A detached pull or update runs in the background once its download has begun. No client reads its error, so the entry node reports it as
+// a fault.
 
-const failedPullLasts = time.Hour
+const (
+	failureLasts   = time.Hour
+	maxFailureText = 200 // bytes; a fault shows no more
+)
 
-type failedPull struct {
-	symptom cluster.Symptom
-	desired string // the desired digest at that time; "" if the engine pulled by itself
-	held    int    // how many nodes had it
+type failureKey struct {
+	class cluster.FaultClass
+	model string // canonical
 }
 
-// FailedPulls returns the detached pulls that have failed lately, sorted by model. One no longer counts when another node has got the
-// model, or when the cluster no longer wants that version.
-func (m *Models) FailedPulls() (symptoms []cluster.Symptom) {
-	for key, value := range m.failedPulls.Range {
-		entry := value.(*failedPull)
-		desired, held := m.desiredAndHeld(entry.symptom.Model)
-		if time.Since(entry.symptom.Since) > failedPullLasts || desired != entry.desired || held > entry.held {
-			m.failedPulls.CompareAndDelete(key, entry)
+type failure struct {
+	symptom cluster.Symptom
+	isOver  func() bool
+}
+
+// Failures returns the detached pulls and updates that have failed lately.
+func (m *Models) Failures() (symptoms []cluster.Symptom) {
+	for key, value := range m.failures.Range {
+		entry := value.(*failure)
+		if time.Since(entry.symptom.Since) > failureLasts || entry.isOver() {
+			m.failures.CompareAndDelete(key, entry)
 			continue
 		}
 		symptoms = append(symptoms, entry.symptom)
 	}
 
-	slices.SortFunc(symptoms, func(a, b cluster.Symptom) int { return cmp.Compare(a.Model, b.Model) })
+	slices.SortFunc(symptoms, func(a, b cluster.Symptom) int {
+		return cmp.Or(cmp.Compare(a.Class, b.Class), cmp.Compare(a.Model, b.Model))
+	})
 	return symptoms
+}
+
+func (m *Models) recordFailure(key failureKey, why string, isOver func() bool) {
+	text := plaintext.Cut(plaintext.Line(why), maxFailureText)
+	symptom := cluster.Symptom{Class: key.class, Model: key.model, Since: time.Now(), Text: text}
+	m.failures.Store(key, &failure{symptom: symptom, isOver: isOver})
+	m.deps.Changed()
 }
 
 // noteFailedPull records the error of a detached pull, unless somebody has stopped it or its nodes may still get the model.
@@ -65,11 +80,12 @@ func (p *pull) noteFailedPull(ctx context.Context, err error) {
 		byLength := func(a, b failedNode) int { return cmp.Compare(len(a.String()), len(b.String())) }
 		text = slices.MinFunc(failed.nodes, byLength).String()
 	}
-	text = plaintext.Cut(plaintext.Line(text), maxFailureText)
 
-	symptom := cluster.Symptom{Class: cluster.PullFailed, Model: p.key, Since: time.Now(), Text: text}
-	m.failedPulls.Store(p.key, &failedPull{symptom: symptom, desired: desired, held: held})
-	m.deps.Changed()
+	// The failure no longer counts when another node has got the model, or when the cluster no longer wants that version.
+	m.recordFailure(failureKey{cluster.PullFailed, p.key}, text, func() bool {
+		desiredNow, heldNow := m.desiredAndHeld(p.key)
+		return desiredNow != desired || heldNow > held
+	})
 }
 
 // desiredAndHeld returns the desired digest of a model, and how many nodes have it. Without a desired digest, any version counts.
