@@ -112,7 +112,7 @@ func StateText(n *cluster.Node, now time.Time) string {
 		return "not responding"
 	case n.Leaving:
 		return "stopping"
-	case n.State == cluster.Draining || n.State == cluster.Drained:
+	case n.State.IsDrain():
 		return string(n.State)
 	case n.Unavailable != "":
 		return "reserved by its owner"

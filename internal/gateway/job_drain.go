@@ -47,7 +47,7 @@ func (g *Gateway) Run(ctx context.Context) {
 func (g *Gateway) noteDrains(now time.Time, since map[cluster.NodeID]time.Time) {
 	var overdue []cluster.NodeID
 	for _, n := range g.deps.View().Nodes {
-		if n.State != cluster.Draining && n.State != cluster.Drained && n.Unavailable == "" {
+		if !n.State.IsDrain() && n.Unavailable == "" {
 			delete(since, n.ID)
 			continue
 		}

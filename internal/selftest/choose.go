@@ -155,7 +155,7 @@ func absence(n *cluster.Node) api.Check {
 		return skipped("it was stopped; start it to test it")
 	case n.Condition == cluster.Dead:
 		return failed("it is "+n.Unreachable(time.Now()), "Check that the machine is on and connected, and that OllamaMax runs there")
-	case n.State == cluster.Draining || n.State == cluster.Drained:
+	case n.State.IsDrain():
 		return skipped("it is drained; undrain it to test it")
 	case n.Unavailable != "":
 		return skipped("it is unavailable: %s", n.Unavailable)

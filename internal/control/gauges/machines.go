@@ -43,7 +43,7 @@ func registerNodeState(r prometheus.Registerer, view func() *cluster.View) {
 	flag("ollamamax_machine_up", "1 if the node is reachable from the reporting node. A node that was shut down cleanly is also 0.", up)
 	flag("ollamamax_machine_serving", "1 if the node's main engine accepts new requests.", (*cluster.Node).Serves)
 	flag("ollamamax_machine_drained", "1 if an operator has drained the node.", func(m *cluster.Node) bool {
-		return !m.Leaving && (m.State == cluster.Draining || m.State == cluster.Drained)
+		return !m.Leaving && m.State.IsDrain()
 	})
 
 	// Counts are known only while the node is up.
