@@ -21,7 +21,7 @@ type Resolver interface {
 // alias that has no model to pull.
 func (c *Control) resolvePull(r *http.Request) (string, error) {
 	name, err := modelToPull(r)
-	if err != nil || c.deps.Resolver == nil {
+	if err != nil {
 		return name, err
 	}
 	return c.deps.Resolver.ModelToPull(cluster.CallerOf(r.Context()), name)
@@ -38,10 +38,6 @@ func pullNothing(progress func([]byte) error) error {
 
 // resolvePlace returns the model whose placement a request changes. Nothing is deleted through an alias.
 func (c *Control) resolvePlace(who cluster.Caller, name string, p api.Placement) (string, error) {
-	if c.deps.Resolver == nil {
-		return name, nil
-	}
-
 	model := c.deps.Resolver.ModelToPlace(who, name)
 	removesThroughAlias := model != name && p.Remove != ""
 	if model == "" || removesThroughAlias {
@@ -56,10 +52,6 @@ func errIsAlias(name string) error {
 
 // aliasNamed returns an alias as the configuration spells it, or "" if the name is not an alias.
 func (c *Control) aliasNamed(name string) string {
-	if c.deps.Aliases == nil {
-		return ""
-	}
-
 	for _, alias := range slices.Sorted(maps.Keys(c.deps.Aliases())) {
 		if cluster.CanonicalModel(alias) == cluster.CanonicalModel(name) {
 			return alias

@@ -81,6 +81,7 @@ func newTestAPI(t *testing.T) *testAPI {
 	})
 	h.view.SetDesired(state.Models)
 	New(Deps{
+		Resolver: plain{}, Room: plain{}, Failover: plain{}, Aliases: noAliases, PeerFaults: noPeerFaults,
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon },
 		View: func() *cluster.View { return h.view }, State: func() *cluster.State { return h.state },
 		Pull: func(ctx context.Context, model string, request api.Download, progress func([]byte) error) error {
@@ -446,3 +447,20 @@ func TestSwitchesAndNodeNamesAreReadAsTyped(t *testing.T) {
 	}
 	h.refused(t, "POST", "/api/v1/nodes/alpha/drain?copy=please", "", 400, api.CodeBadRequest, "?copy=true")
 }
+
+// plain is a cluster without aliases, in which every model has the replicas that it needs.
+type plain struct {
+	Room
+	Failover
+}
+
+func (plain) ModelToPull(_ cluster.Caller, name string) (string, error) { return name, nil }
+func (plain) ModelToPlace(_ cluster.Caller, name string) string         { return name }
+func (plain) OnlyCopies() []string                                      { return nil }
+func (plain) SuggestedNodes() map[string][]string                       { return nil }
+func (plain) Kept(string) []api.Kept                                    { return nil }
+func (plain) Lacking() []string                                         { return nil }
+
+func noAliases() map[string][]string { return nil }
+
+func noPeerFaults(context.Context) []cluster.Incident { return nil }

@@ -35,6 +35,8 @@ func newDoctorAPI() *doctorAPI {
 		now:     noon,
 	}
 	New(Deps{
+		Room:     plain{},
+		Failover: plain{},
 		Gatherer: prometheus.NewRegistry(),
 		Engines:  noAddedEngines{},
 		Now:      func() time.Time { return c.now },

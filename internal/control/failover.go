@@ -48,11 +48,3 @@ func (c *Control) acceptFailover(r *http.Request) (int, any, error) {
 	started, err := c.deps.Failover.Accept(r.Context(), copies)
 	return http.StatusOK, started, err
 }
-
-// countWithoutFailover returns api.Status.WithoutFailover.
-func (c *Control) countWithoutFailover() int {
-	if c.deps.Failover == nil {
-		return 0
-	}
-	return len(c.deps.Failover.Lacking())
-}

@@ -36,9 +36,6 @@ func (c *Control) fit(r *http.Request) (int, any, error) {
 // listModels returns the cluster's models, and marks those that should get another replica.
 func listModels(deps Deps) []api.Model {
 	list := collectModels(deps.View(), deps.State())
-	if deps.Room == nil {
-		return list
-	}
 
 	only := map[string]bool{}
 	for _, name := range deps.Room.OnlyCopies() {

@@ -131,7 +131,7 @@ func newTalkative() *talkative {
 	n.control = New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: func() time.Time { return noon }, Stopping: func() bool { return false },
 		View: func() *cluster.View { return view }, State: func() *cluster.State { return state },
-		Engines: n, Room: n, Failover: talkativeFailover{},
+		Engines: n, Room: n, Failover: talkativeFailover{}, Resolver: plain{}, Aliases: noAliases, PeerFaults: noPeerFaults,
 		Strangers: both[api.Stranger], Faults: both[cluster.Incident], Lessons: both[api.Lesson],
 		Predictions: func() api.Predictions { return filled[api.Predictions](hidden) },
 		Requests: func(ctx, bool, bool) ([]api.Request, []string) {
