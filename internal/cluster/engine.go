@@ -105,3 +105,6 @@ func (e *Engine) Emulates(path string) bool { return e != nil && slices.Contains
 
 // HasOwn reports whether the engine itself serves a route.
 func (e *Engine) HasOwn(path string) bool { return e.Has(path) && !e.Emulates(path) }
+
+// IsReadyOllama reports whether the engine stores models as Ollama does, and is ready. The engine may be nil.
+func (e *Engine) IsReadyOllama() bool { return e.Can().Stores && e.Condition == EngineReady }

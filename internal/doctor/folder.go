@@ -35,8 +35,7 @@ func ModelFolderNote(n *cluster.Node) string {
 // locked in the first two cases, and reports none at all in the last.
 func cannotReadModels(n *cluster.Node) bool {
 	e := n.Engine
-	isReadyOllama := e != nil && e.Condition == cluster.EngineReady && e.Can().Stores
-	if !isReadyOllama || e.Ours {
+	if !e.IsReadyOllama() || e.Ours {
 		return false
 	}
 	if slices.ContainsFunc(n.Blobs, func(b cluster.Blob) bool { return b.State == cluster.BlobLocked }) {

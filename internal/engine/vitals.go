@@ -47,5 +47,5 @@ func (e *Engine) Listed() []cluster.Model {
 // models by name and digest.
 func (e *Engine) Stored() (models []cluster.Model, reliable bool) {
 	now := e.Status()
-	return now.Models, now.Engine.Can().Stores && now.Engine.Condition == cluster.EngineReady
+	return now.Models, now.Engine.IsReadyOllama()
 }

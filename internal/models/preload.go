@@ -80,8 +80,7 @@ func (m *Models) keepOneLoaded(ctx context.Context, name string, state *preloadi
 	if self == nil || !self.Serves() {
 		return
 	}
-	isReadyOllama := self.Engine.Can().Stores && self.Engine.Condition == cluster.EngineReady
-	if !isReadyOllama {
+	if !self.Engine.IsReadyOllama() {
 		return
 	}
 

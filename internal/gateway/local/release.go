@@ -25,7 +25,7 @@ func (e *Engines) HoldsOwnersModel(t cluster.Target) bool {
 // Release unloads the cluster's models from the main engine, and reports whether there were any. kept says why each other one stays.
 func (e *Engines) Release(ctx context.Context) (released bool, kept []string) {
 	t := e.main()
-	if !t.Engine.Can().Stores || t.Engine.Condition != cluster.EngineReady {
+	if !t.Engine.IsReadyOllama() {
 		return false, nil
 	}
 
