@@ -53,7 +53,7 @@ func (h *home) install() {
 	for _, name := range registryModels {
 		h.models[name] = &model{
 			name: name, everServed: map[string]bool{}, everAgreed: map[string]bool{},
-			replicas: map[*machine]*replica{}, deletedAt: map[*machine]time.Time{},
+			replicas: map[*machine]*replica{}, deletedAt: map[*machine]time.Time{}, promptedAt: map[*machine]time.Time{},
 		}
 		h.publish(h.models[name])
 	}

@@ -81,7 +81,8 @@ func (h *home) checkOwnersModel(m *machine) {
 // beginGame follows a prompt, so that there is something to unload.
 func (h *home) beginGame(m *machine) {
 	if name := registryModels[0]; !m.keepsModel && slices.Contains(m.held, name) && h.intact() {
-		h.noteUse(m, name, h.ask(m, http.MethodPost, "/api/generate", promptBody(name, clientsWords+"games", 200)))
+		h.noteUse(m, name)
+		h.ask(m, http.MethodPost, "/api/generate", promptBody(name, clientsWords+"games", 200))
 	}
 	h.logf("a game begins on %s, which has %v", m.Name, m.loaded())
 	h.reached["machine: game"]++

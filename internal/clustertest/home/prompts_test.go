@@ -63,6 +63,7 @@ func (h *home) prompt(m *machine) {
 	}
 	name := oneOf(h.random, names...)
 	h.logf("prompt for %s on %s", name, m.Name)
+	h.noteUse(m, name)
 	done := make(chan clustertest.Response, 1)
 	body := promptBody(name, clientsWords+date(h.now), oneOf(h.random, 4, 4, 200))
 	go func() { done <- h.ask(m, http.MethodPost, "/api/generate", body) }()
@@ -76,7 +77,6 @@ func (h *home) prompt(m *machine) {
 			} else {
 				h.violate("failed prompt", "for %s on %s after %v: %v", name, m.Name, r.Took, r)
 			}
-			h.noteUse(m, name, r)
 			return
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
 // replica is the test's record of what a machine's Ollama has under a name. A command replaces the record of the machine that it may
@@ -42,18 +41,28 @@ func (h *home) noteCommandOn(m *machine, e *edit) {
 	}
 }
 
-// noteUse follows a prompt, which counts if the entry node's own Ollama has served it.
-func (h *home) noteUse(m *machine, name string, response clustertest.Response) {
+// noteUse comes before a prompt, which counts for the entry node's replica wherever it is served.
+func (h *home) noteUse(m *machine, name string) {
 	mod := h.models[name]
-	if mod == nil || response.Node != m.Name {
+	if mod == nil {
 		return
 	}
 
 	h.checkAgreements(mod)
 	h.checkReplica(m, mod)
+	mod.promptedAt[m] = time.Now()
 	if r := mod.replicas[m]; r != nil && !r.isUsed {
 		r.isUsed = true
 		r.since = time.Now()
+	}
+}
+
+// noteLateUse lets a node count a prompt for a replica that has arrived just after it.
+func (h *home) noteLateUse(m *machine, mod *model) {
+	r := mod.replicas[m]
+	if r != nil && m.isUp() && r.since.Sub(mod.promptedAt[m]) < followsWithin {
+		told, _ := m.View().SelfNode().Model(cluster.CanonicalModel(mod.name))
+		r.isUsed = r.isUsed || told.Used
 	}
 }
 

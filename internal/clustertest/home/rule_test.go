@@ -100,6 +100,9 @@ func (e *edit) releaseOriginals(confirmed ...*replica) {
 	for _, r := range e.replicas {
 		if e.everServed[r.digest] || slices.Contains(confirmed, r) {
 			r.releasedBy = append(r.releasedBy, e)
+
+			// A repeated pull keeps the digest, but makes another original than the one that the entry node has heard of.
+			e.wasBehind = e.wasBehind || (r.isOriginal && !r.isKnown)
 		}
 	}
 }

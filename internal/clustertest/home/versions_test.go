@@ -20,9 +20,10 @@ type model struct {
 	published  string          // the registry's digest
 	everServed map[string]bool // the digests that the registry has had; it keeps their blobs
 
-	replicas  map[*machine]*replica
-	changedAt time.Time              // when the cluster last changed one
-	deletedAt map[*machine]time.Time // when a user deleted a machine's replica, unless somebody has wanted the model again
+	replicas   map[*machine]*replica
+	changedAt  time.Time              // when the cluster last changed one
+	deletedAt  map[*machine]time.Time // when a user deleted a machine's replica, unless somebody has wanted the model again
+	promptedAt map[*machine]time.Time // by entry node
 
 	pending     []*edit         // whose entry nodes have not had time to send them
 	desired     cluster.Desired // the last agreement that was checked
@@ -160,6 +161,7 @@ func (h *home) checkModels() {
 		h.checkAgreements(mod)
 		for _, m := range h.machines {
 			h.checkReplica(m, mod)
+			h.noteLateUse(m, mod)
 			h.noteNewOriginal(m, mod)
 			h.checkKnown(m, mod)
 		}
