@@ -52,7 +52,7 @@ func (k keepAliveRequest) play(h *home) {
 	if served := server.replica(k.name).digest; here.isOriginal && served != here.digest {
 		h.broke(otherVersion, "%s has served %s, want %s", server, h.label(k.name, served), h.label(k.name, here.digest))
 	}
-	here.isUsed = here.isUsed || server == c.entry
+	here.isUsed = here.digest != ""
 	if k.port == enginePort {
 		time.Sleep(listTime) // for the node to notice
 	}

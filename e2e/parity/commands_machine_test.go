@@ -151,15 +151,6 @@ func (m *machine) hasWeights(weights blob) bool {
 	return err == nil && weights.Size > 0
 }
 
-// prompts returns how many of this test's prompts the machine's Ollama has served.
-func (m *machine) prompts() int {
-	if m.engine == nil {
-		return 0
-	}
-	records, _ := os.ReadFile(filepath.Join(m.engine.folder, "records")) // serveOllama has written it
-	return strings.Count(string(records), "Hello")
-}
-
 // filesOf returns the machine's files with any part of a blob, in Ollama's folder and in the node's.
 func (m *machine) filesOf(b blob) (files []string) {
 	_ = filepath.WalkDir(m.diskView, func(path string, entry fs.DirEntry, err error) error { // files come and go meanwhile

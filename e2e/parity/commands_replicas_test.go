@@ -264,6 +264,7 @@ func (h *home) inherit(name string) {
 	if h.hasQuorum(agreed.source) && agreed.source.replica(name).wasDeleted {
 		if heir := h.heirOf(name); heir != nil {
 			agreed.source = heir
+			agreed.stays = agreed.stays || heir.replica(name).isManaged()
 			h.agreed[name] = agreed
 			heir.replica(name).isOriginal = true
 		}

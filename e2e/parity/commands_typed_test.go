@@ -104,7 +104,6 @@ func (c command) play(h *home) {
 	a.watchWeights()
 	a.watchBase()
 	a.noteKeepAlive()
-	prompts := a.entry.prompts()
 	a.typeAtBoth()
 
 	defer h.excuseIfOpen(c.name)()
@@ -121,8 +120,8 @@ func (c command) play(h *home) {
 		a.judgeSuccess()
 	}
 
-	if c.guest == "" && a.entry.prompts() > prompts {
-		a.here().isUsed = true
+	if c.guest == "" && c.verb == "run" && a.ours.succeeded() {
+		a.here().isUsed = a.here().digest != ""
 	}
 }
 

@@ -25,9 +25,9 @@ type PlaceRequest struct {
 	// SparesDeleted says that the pull speaks only for the entry node. A node whose owner has deleted the model then gets it back only
 	// if no other node can hold it.
 	SparesDeleted bool `json:"spares_deleted,omitempty"`
-	// Deferred says that the change was made without a quorum. The leader refuses it unless the name's Desired still has the version
-	// Place.Seen, which is 0 if there was none.
-	Deferred bool `json:"deferred,omitempty"`
+	// IfUnchanged has the leader refuse the request unless the name's Desired still has the version Place.Seen, which is 0 if there was
+	// none.
+	IfUnchanged bool `json:"deferred,omitempty"`
 }
 
 // Placed is the leader's response to a PlaceRequest.

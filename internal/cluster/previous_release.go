@@ -4,14 +4,15 @@ import "slices"
 
 // This file has what a cluster needs while some of its nodes run 0.10.0.
 
-// sourcesFormat is the first StateFormat with Desired.Source, Stays and Counted.
+// sourcesFormat is the first StateFormat with Desired.Source, Stays and Counted, and Consent.Damaged.
 const sourcesFormat = 14
 
 // namesSources reports whether a command has a field that 0.10.0 does not know.
 func (c Command) namesSources() bool {
 	switch {
 	case c.Place != nil:
-		return c.Place.Source != nil || c.Place.Stays != nil || c.Place.Counted
+		namesOwner := c.Place.Source != nil || c.Place.Stays != nil
+		return namesOwner || c.Place.Counted || slices.ContainsFunc(c.Place.Replaces, func(c Consent) bool { return c.Damaged })
 	case c.Forget != nil:
 		return c.Forget.Source != ""
 	case c.Restore != nil:

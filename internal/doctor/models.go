@@ -35,7 +35,9 @@ func DescribeVersions(nodes []*cluster.Node, models []api.Model) (findings []Fin
 		if versions := versionsOf(v.Holders(name)); len(versions) > 1 && !cluster.CloudModel(name) {
 			what := "the nodes have different versions of " + name + ": " + strings.Join(versions, "; ") + ". " + whoServesWhich(v, name) +
 				" Their responses may differ, so requests do not fail over to another machine's version. " +
-				"To get the registry's version everywhere, run `ollamamax update " + name + "`, or give the other versions their own names"
+				"To get the registry's version everywhere, run `ollamamax update " + name + "`. " +
+				"To keep only one of your own, run `ollama rm " + name + "` on the machines with the others, and then `ollamamax place " +
+				name + " --replicas 2`. To keep them all, give the other versions their own names"
 			findings = append(findings, Finding{Where: "cluster", What: what})
 		}
 	}

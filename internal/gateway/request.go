@@ -58,7 +58,9 @@ type draft struct{ request }
 func newDraft(x *exchange) *draft {
 	d := &draft{request{route: x.route}}
 	d.Path = x.r.URL.Path
-	d.OnOllamaPort = cluster.CallerOf(x.r.Context()).OnOllamaPort
+	caller := cluster.CallerOf(x.r.Context())
+	d.OnOllamaPort = caller.OnOllamaPort
+	d.Unaddressed = caller.Unaddressed
 	if x.isFromPeer {
 		d.origin = fromPeer
 	}

@@ -76,6 +76,7 @@ func filing(t *testing.T) (m *Models, dir string, reloads *int) {
 		Dir: dir, Lists: func() []cluster.Model { return nil }, Ended: func() string { return "" },
 		Reload: func(context.Context, bool) error { *reloads++; return nil },
 	}}
+	deps.EngineModels = func() ([]cluster.Model, bool) { return nil, false }
 	m, err := Open(Default(), deps)
 	if err != nil {
 		t.Fatal(err)

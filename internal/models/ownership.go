@@ -39,15 +39,26 @@ func (m *Models) mayReplace(name manifest.Name, old install.Held, newDigest stri
 	return m.owners.MayReplace(existing, newDigest, version)
 }
 
-// hasConsent reports whether an operator has confirmed that a fetch replaces an original.
+// hasConsent reports whether an operator has allowed a fetch to replace an original.
 func (m *Models) hasConsent(ctx context.Context, j *job, existing cluster.Model) bool {
+	var allowing cluster.Desired
 	if c := j.request.Replaces; c != nil {
-		return cluster.Desired{Replaces: []cluster.Consent{*c}}.HasConsent(m.deps.Self, existing)
+		allowing.Replaces = []cluster.Consent{*c}
+	} else {
+		peercall.CatchUp(ctx, m.deps.State, j.request.Version)
+		if desired, _ := m.deps.State().DesiredModel(j.name); desired.Digest == j.digest {
+			allowing = desired
+		}
 	}
 
-	peercall.CatchUp(ctx, m.deps.State, j.request.Version)
-	desired, isDesired := m.deps.State().DesiredModel(j.name)
-	return isDesired && desired.Digest == j.digest && desired.HasConsent(m.deps.Self, existing)
+	held, _ := m.stock.Model(existing.Digest)
+	isAllowed := func() bool {
+		existing.Damaged = m.stock.DamageOf(held.Manifest) != ""
+		return allowing.HasConsent(m.deps.Self, existing)
+	}
+
+	// The owner may have patched a file since it was last verified, and then nobody has agreed to lose that.
+	return isAllowed() && m.stock.VerifyWritten(ctx, held.Manifest) == nil && isAllowed()
 }
 
 // noteInstalled records whether a model that has just been installed is a managed replica. The installer calls it as soon as the model has

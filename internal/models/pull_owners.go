@@ -41,7 +41,7 @@ func (p *pull) checkOwners(ctx context.Context, model stock.Model) error {
 	replaced := slices.DeleteFunc(inTheWay, isManual)
 	p.overridden = view.OwnerNames(replaced, "")
 	for _, r := range replaced {
-		if !r.Model.Placed {
+		if view.Owner(r) == r.Node.ID {
 			p.consents = append(p.consents, cluster.ConsentTo(r.Node.ID, r.Model))
 		}
 	}

@@ -209,11 +209,13 @@ func (r *repairRequest) restore(ctx context.Context, plan repairPlan) error {
 // failure tells the user why the model was not repaired, and what state it is in.
 func (r *repairRequest) failure(err error) error {
 	outcome := "nothing was changed"
+	hint := "if no intact copy exists, `ollama rm` the models that use the file, and create or import them again"
 	if r.hasDeleted {
 		outcome = "it has not finished, and the node goes on reinstalling any model that it has deleted for it"
+		hint = ""
 	}
 	why := strings.ReplaceAll(err.Error(), "\n", "; ")
-	return conflict(fmt.Sprintf("repair %s on %s: %s: %s", r.name, r.result.Node, outcome, why), "")
+	return conflict(fmt.Sprintf("repair %s on %s: %s: %s", r.name, r.result.Node, outcome, why), hint)
 }
 
 // warnIfChanged tells the user of a pull that this machine's original still has its changed files. Ollama keeps every file that exists.

@@ -37,6 +37,16 @@ func sourceChange(view *cluster.View, desired cluster.Desired) (change cluster.P
 		return change, isKnown
 	}
 
-	change.Source = new(view.Source(desired))
-	return change, *change.Source != desired.Source
+	source := view.Source(desired)
+	if source == desired.Source {
+		return change, false
+	}
+
+	// If the heir's user has never put the model there, their `ollama rm` must not take the last replicas from the other machines.
+	inherited, _ := view.Node(source).Model(cluster.CanonicalModel(desired.Name))
+	change.Source = &source
+	if inherited.Placed {
+		change.Stays = new(true)
+	}
+	return change, true
 }

@@ -1,9 +1,11 @@
 package scenarios
 
 import (
+	"cmp"
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -230,7 +232,8 @@ func TestAnOutdatedManagedReplicaStandsInForItsSource(t *testing.T) {
 func TestAReplicaThatItsMachineHasUsedOutlivesADeletionAtTheSource(t *testing.T) {
 	use := func(h sourcesHouse) { h.generateOn(h.b, h.b) }
 	eachCase(t, map[string]func(sourcesHouse){
-		"through its node": use,
+		"through its node":     use,
+		"served by the source": func(h sourcesHouse) { h.generateOn(h.a, h.b) },
 		"directly in Ollama": func(h sourcesHouse) {
 			h.askOllama(h.b, "POST", "/api/generate", `{"model":"m","prompt":"Hi","stream":false}`)
 		},
@@ -253,8 +256,10 @@ func TestAReplicaThatItsMachineHasUsedOutlivesADeletionAtTheSource(t *testing.T)
 
 		h.rm(h.a, 200)
 		h.want("b:v1* c:v1")
+
+		// The heir's user has never asked for the model, so their deletion takes it from no other machine.
 		h.rm(h.source(h.b), 200)
-		h.want("")
+		h.want("c:v1*")
 	})
 }
 
@@ -277,8 +282,8 @@ func TestAReplicaThatWasUsedAwayFromHomeOutlivesADeletionAtTheSource(t *testing.
 
 func TestAReplicaThatOnlyOtherMachinesHaveUsedGoesWithItsSource(t *testing.T) {
 	eachCase(t, map[string]func(sourcesHouse){
-		"another node's client": func(h sourcesHouse) { h.generateOn(h.b, h.c) },
-		"a client of connect":   func(h sourcesHouse) { h.generateOn(h.b, h.b, cluster.UnaddressedHeader, "1") },
+		"the source's client": func(h sourcesHouse) { h.generateOn(h.b, h.a) },
+		"a client of connect": func(h sourcesHouse) { h.generateOn(h.b, h.b, cluster.UnaddressedHeader, "1") },
 	}, func(h sourcesHouse, use func(sourcesHouse)) {
 		h.pull(h.a)
 		use(h)
@@ -304,6 +309,9 @@ func TestTheReplicasFollowAVersionMadeDirectlyInTheSourcesOllama(t *testing.T) {
 			h.start(h.a)
 		},
 	}, func(h sourcesHouse, edit func(sourcesHouse)) {
+		// An unchanged model shows that the store is still the same one.
+		_, err := enginetest.WriteModel(h.a.Config.Engine.ModelsDir, "other", 64<<10, 1)
+		h.must(err)
 		h.pull(h.a)
 		edit(h)
 		h.want("a:work* b:work c:work")
@@ -347,6 +355,109 @@ func TestASourceThatIsRestoredFromABackupCostsNoReplica(t *testing.T) {
 		h.rm(h.a, 200)
 		h.source(h.b, h.c)
 		h.wantOn("bc")
+	})
+}
+
+func TestAModelStoreThatIsCopiedBackWithNewTimesCostsNoReplica(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		folder := h.a.Config.Engine.ModelsDir
+		h.pull(h.a)
+		backup := h.TempDir()
+		h.must(os.CopyFS(backup, os.DirFS(folder)))
+		h.makeDirectly(h.a, "work")
+		h.want("a:work* b:work c:work")
+
+		h.powerOff(h.a)
+		h.must(os.RemoveAll(folder))
+		h.must(os.CopyFS(folder, os.DirFS(backup)))
+		h.must(os.Chtimes(manifestOn(h.a), time.Time{}, time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)))
+		h.start(h.a)
+		h.want("a:v1* b:work c:work")
+	})
+}
+
+func TestAnUpdateAsksAboutAnOriginalThatAPullHasCopiedWithoutTheRegistry(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.makeDirectly(h.a, "work")
+		h.want("a:work*")
+		h.cluster.Registry().Set(registrytest.Faults{Status: http.StatusNotFound})
+		h.b.Ask("POST", downloadPath, `{}`)
+		h.want("a:work* b:work c:work")
+
+		h.cluster.Registry().Set(registrytest.Faults{})
+		h.b.Ask("POST", "/api/v1/updates", `{"models":["m"]}`)
+		h.want("a:work* b:work c:work")
+	})
+}
+
+func TestAnybodyMayPullTheAgreedVersionWhileAnOutdatedReplicaIsOff(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.powerOff(h.c)
+		h.publish("v2")
+		h.pull(h.a)
+		h.want("a:v2* b:v2")
+		expect(h.T, 200, h.pullForCluster(h.b))
+	})
+}
+
+func TestAClientThatHasChosenNoNodeGetsTheAgreedVersionEverywhere(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		expect(h.T, 200, h.pullForCluster(h.a))
+		h.want("a:v1 b:v1 c:v1")
+		h.makeDirectly(h.a, "private")
+		h.makeDirectly(h.c, "private too")
+		h.want("a:private* b:v1 c:private too*")
+
+		servedBy(h.T, "a", h.a.Generate("m", "Hi"))
+		servedBy(h.T, "b", h.a.Ask("POST", "/api/generate", `{"model":"m","prompt":"Hi","stream":false}`, cluster.UnaddressedHeader, "1"))
+	})
+}
+
+func TestAnUpdateSparesAnOriginalThatWasPatchedSinceItsLastCheck(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.want("a:v1* b:v1 c:v1")
+		data, err := os.ReadFile(manifestOn(h.a))
+		h.must(err)
+		model, err := manifest.Parse(data)
+		h.must(err)
+		weights := slices.MaxFunc(model.Blobs, func(a, b manifest.Blob) int { return cmp.Compare(a.Size, b.Size) })
+		file := filepath.Join(h.a.Config.Engine.ModelsDir, "blobs", "sha256-"+weights.Digest)
+		h.must(os.WriteFile(file, make([]byte, weights.Size), 0o600))
+
+		h.publish("v2")
+		h.b.Ask("POST", "/api/v1/updates", `{"models":["m"]}`)
+		time.Sleep(10 * time.Minute)
+		h.want("a:v1* b:v2 c:v2")
+		h.wantText(h.b.Ask("POST", "/api/v1/updates", `{"models":["m"]}`).Body, `"needs_confirmation":true`)
+	})
+}
+
+func TestACreateNeverBuildsOnAnotherMachinesVersionOfItsBase(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.makeDirectly(h.a, "older")
+		h.makeDirectly(h.b, "newer")
+		h.must(os.Chtimes(manifestOn(h.b), time.Time{}, time.Date(2100, 1, 1, 0, 0, 0, 0, time.UTC)))
+		h.want("a:older* b:newer*")
+
+		h.powerOff(h.a)
+		expect(h.T, http.StatusServiceUnavailable, h.c.Ask("POST", "/api/create", `{"model":"mine","from":"m","stream":false}`))
+	})
+}
+
+func TestAnUpdateReachesAnHeirThatIsOff(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.generateOn(h.b, h.b)
+		h.want("a:v1* b:v1 c:v1")
+		h.powerOff(h.b)
+		h.rm(h.a, 200)
+
+		h.publish("v2")
+		expect(h.T, 202, h.c.Ask("POST", "/api/v1/updates", `{"models":["m"]}`))
+		h.start(h.b)
+		h.want("b:v2* c:v2")
 	})
 }
 

@@ -84,6 +84,19 @@ func (s *Stock) Verify(digest string, afterPiece func(size int) error) (isIntact
 	return false, err
 }
 
+// VerifyWritten verifies those blobs of a model that may have been written to since their last check, as far as this node can read them.
+func (s *Stock) VerifyWritten(ctx context.Context, model manifest.Manifest) error {
+	for _, b := range model.Blobs {
+		if file, err := s.Stat(b.Digest); err != nil || file.ModTime().Before(s.Checked(b.Digest)) {
+			continue
+		}
+		if _, err := s.Verify(b.Digest, func(int) error { return context.Cause(ctx) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
 // SetDamaged takes a blob out of service because its content is wrong.
 func (s *Stock) SetDamaged(digest string, why error) {
 	// If Stat fails, file is nil. The blob then counts as replaced, and is checked again.
