@@ -130,7 +130,7 @@ func (h sourcesHouse) desired() cluster.Desired {
 // source returns the model's source, and checks that it is one of some nodes, and has an original.
 func (h sourcesHouse) source(among ...*clustertest.Node) *clustertest.Node {
 	h.Helper()
-	time.Sleep(time.Minute)
+	time.Sleep(idleNews)
 	desired := h.desired()
 	for _, n := range among {
 		if m, _ := n.View().SelfNode().Model("m:latest"); n.ID() == desired.Source && m.Digest == desired.Digest && !m.Placed {
@@ -453,6 +453,7 @@ func TestAnUpdateReachesAnHeirThatIsOff(t *testing.T) {
 		h.want("a:v1* b:v1 c:v1")
 		h.powerOff(h.b)
 		h.rm(h.a, 200)
+		time.Sleep(idleNews)
 
 		h.publish("v2")
 		expect(h.T, 202, h.c.Ask("POST", "/api/v1/updates", `{"models":["m"]}`))
