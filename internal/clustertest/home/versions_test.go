@@ -33,7 +33,7 @@ type model struct {
 	unchecked   []cluster.Desired
 	readVersion uint64 // of the newest State that was read
 
-	wasPlaced  bool // by a command for the cluster, since its last deletion
+	wasPlaced  bool // by a command for the cluster, or it has had an heir
 	wasCounted bool // a command has set its number of replicas
 }
 
@@ -226,6 +226,9 @@ func (h *home) checkSameVersion(mod *model, w cluster.Desired) {
 	if w.Source != mod.desired.Source && (!hasLostOriginal || w.Source == "") {
 		h.violate("a source has lost its model", "%s is no longer that of %v, after the %v", mod.name, mod.source, mod.agreed)
 	}
+
+	// An heir has not asked for the model, so its deletion must not take the other replicas.
+	mod.wasPlaced = mod.wasPlaced || w.Source != mod.desired.Source
 	if w.Stays && !mod.wasPlaced && !mod.isListed() {
 		h.violate("a model stays although nobody has placed it", "%s, after the %v", mod.name, mod.agreed)
 	}
