@@ -127,7 +127,6 @@ func TestANameThatOnlyLooksLikeAnIDCanBeDeleted(t *testing.T) {
 	})
 }
 
-
 func TestAnyOperatorCanReplaceAndDeleteTheClustersModelAtAnyEntryNode(t *testing.T) {
 	const model = "m:latest"
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -70,7 +70,9 @@ func TestExamplesOfCommandsThatSpareAModel(t *testing.T) {
 		},
 		"a pull through connect over an edited model": {by(ann, pc, "pull", tuned), by(ann, nas, "pull", tuned), clusterPull{nas, tuned}},
 		"pulls of a new version": {
-			onPort(pc, "pull", "tiny"), release{"tiny"}, onPort(nas, "pull", "tiny"), atName(nas, "pull", "tiny"), by(ann, nas, "pull", "tiny"),
+			onPort(pc, "pull", "tiny"),
+			release{"tiny"},
+			onPort(nas, "pull", "tiny"), atName(nas, "pull", "tiny"), by(ann, nas, "pull", "tiny"),
 			removal{nas, "tiny", pc},
 		},
 		"two keys": {

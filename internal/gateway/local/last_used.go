@@ -45,7 +45,6 @@ func (v *visit) noteUse() {
 	}
 }
 
-
 // recordUse moves a model to the front of lastUsed, and reports whether the list has changed. It builds a new list, because Views
 // hold the old one. The caller holds the lock.
 func (e *Engines) recordUse(model string, now time.Time) (changed bool) {
