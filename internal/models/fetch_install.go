@@ -44,6 +44,10 @@ func (m *Models) fetchAndInstall(ctx context.Context, j *job, name manifest.Name
 		return fmt.Errorf("fetch %s: %w", name, err)
 	}
 
+	// If the owner has deleted the old version directly in Ollama since the last poll, this cancels the job.
+	m.deps.Refresh(ctx)
+	m.compareWithInventory()
+
 	if err := m.checkOllamaVersion(ctx, j, name); err != nil {
 		return fmt.Errorf("fetch %s: %w", name, err)
 	}

@@ -137,6 +137,8 @@ func (m *Models) newDeletions(held map[string]listedReplica, state *cluster.Stat
 			kind = m.inventory.whyGone(previous, held)
 		}
 		if !removedByNode && kind == cluster.ByOwner {
+			// An update that the cluster has begun would bring the model back.
+			m.cancelFetches(key, func(j *job) bool { return !j.request.isForUser })
 			m.forgetOwnership(key)
 		}
 

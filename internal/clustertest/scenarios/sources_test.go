@@ -571,6 +571,34 @@ func TestAnOperatorsPullSparesAnOriginalThatIsMadeDuringTheDownload(t *testing.T
 	}
 }
 
+func TestAReplicaThatIsDeletedDuringItsUpdateDoesNotReturn(t *testing.T) {
+	eachCase(t, map[string]time.Duration{"early": 5 * time.Second, "at the last moment": 31 * time.Second}, func(h sourcesHouse, at time.Duration) {
+		h.pull(h.a)
+		h.want("a:v1* b:v1 c:v1")
+		h.publish("v2")
+		h.cluster.Registry().Set(registrytest.Faults{BytesPerSecond: 2 << 10})
+		var pulling sync.WaitGroup
+		pulling.Go(func() { h.pullForCluster(h.b, asOwner(h.b)...) })
+
+		time.Sleep(at)
+		h.rmDirectly(h.c)
+		pulling.Wait()
+		h.want("a:v2* b:v2")
+	})
+}
+
+func TestAPullRightAfterADirectDeletionBringsTheNewVersion(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.want("a:v1* b:v1 c:v1")
+		h.publish("v2")
+		h.cluster.Registry().Set(registrytest.Faults{BytesPerSecond: 2 << 10})
+		h.rmDirectly(h.a)
+		h.pull(h.a)
+		h.wantText(h.stores(), "a:v2*")
+	})
+}
+
 func TestACallerWithoutAKeyChangesNoOtherMachinesOriginal(t *testing.T) {
 	withSources(t, func(h sourcesHouse) {
 		h.pull(h.a)
