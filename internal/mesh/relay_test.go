@@ -45,7 +45,10 @@ func relayedPair(t *testing.T, count int) (a, b *Host, relays []*Host) {
 	hidden := Config{Announce: []string{"/ip4/127.0.0.1/tcp/9"}}
 	a, b = open(hidden), open(hidden)
 	for range count {
-		relays = append(relays, open(Config{Relay: RelayOn}))
+		// A host that needs no NAT traversal learns of a relay only from its list of protocols, so that must be complete when they connect.
+		r := open(Config{Relay: RelayOn})
+		awaitRelay(t, "the relay has started", func() bool { return slices.Contains(r.p2p.Mux().Protocols(), proto.ProtoIDv2Hop) })
+		relays = append(relays, r)
 	}
 	slices.SortFunc(relays, func(x, y *Host) int { return strings.Compare(string(x.p2p.ID()), string(y.p2p.ID())) })
 	for _, h := range []*Host{a, b} {

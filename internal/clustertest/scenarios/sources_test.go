@@ -587,6 +587,18 @@ func TestAReplicaThatIsDeletedDuringItsUpdateDoesNotReturn(t *testing.T) {
 	})
 }
 
+func TestANamedNodeTakesThePlaceOfAMissingReplica(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.want("a:v1* b:v1 c:v1")
+		h.rmDirectly(h.c)
+		h.want("a:v1* b:v1")
+
+		expect(h.T, 200, h.a.Ask("PUT", placementPath, `{"also":["c"]}`))
+		h.want("a:v1* b:v1 c:v1")
+	})
+}
+
 func TestAPullRightAfterADirectDeletionBringsTheNewVersion(t *testing.T) {
 	withSources(t, func(h sourcesHouse) {
 		h.pull(h.a)
