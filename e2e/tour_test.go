@@ -30,7 +30,7 @@ func TestTheGuidesWithoutAService(t *testing.T) {
 	p.follow(steps(t, "install.md", "Try it without installing"))
 	p.follow([]step{
 		{machine: "studio", command: "ollamamax place llama3.2 --nodes studio,tower"},
-		{machine: "studio", command: "ollamamax models", shows: []string{"llama3.2:latest … 2 on studio,tower … studio tower"}},
+		{machine: "studio", command: "ollamamax models", shows: []string{"llama3.2:latest … 2 on studio,tower … studio(original) tower"}},
 	})
 	p.follow(steps(t, "clients.md", "Connect clients and coding agents", "Use the ollama command"))
 	const generate = `curl http://mini:11435/api/generate -H "Authorization: Bearer %s" -d '{"model":"llama3.2","prompt":"Tell me a story."}'`

@@ -211,7 +211,7 @@ func TestTheFounderOfTwoSleepsByItsOwnersRuleAndWakesForItsModel(t *testing.T) {
 	mini.start(t)
 	mini.up(t)
 	newToken(t, mini)
-	c.prints(mini, "models", "tower(asleep)")
+	c.prints(mini, "models", "tower(original)(asleep)")
 	if _, tags := ask(t, "GET", mini.url+"/api/tags", ""); !strings.Contains(tags, "tower:latest") || tower.packets.Load() > 0 {
 		t.Fatalf("%d packets without need; the models are %s", tower.packets.Load(), tags)
 	}

@@ -227,15 +227,25 @@ func statBlobs(dir string) os.FileInfo {
 	return info
 }
 
-// forgetDeletion stops reporting the deletion of a model, because somebody wants it on this node again.
-func (m *Models) forgetDeletion(key string) {
+// forgetDeletion stops reporting the deletion of a model, because somebody wants it on this node again. undo reports it again.
+func (m *Models) forgetDeletion(key string) (undo func()) {
 	inv := &m.inventory
 	inv.mu.Lock()
 	defer inv.mu.Unlock()
 
-	left := slices.DeleteFunc(slices.Clone(inv.Deletions), func(d cluster.Deletion) bool { return d.Name == key })
-	if len(left) < len(inv.Deletions) {
-		inv.Deletions = left
+	isOfModel := func(d cluster.Deletion) bool { return d.Name == key }
+	i := slices.IndexFunc(inv.Deletions, isOfModel)
+	if i < 0 {
+		return func() {}
+	}
+
+	forgotten := inv.Deletions[i]
+	inv.Deletions = slices.DeleteFunc(slices.Clone(inv.Deletions), isOfModel)
+	m.saveInventory()
+	return func() {
+		inv.mu.Lock()
+		defer inv.mu.Unlock()
+		inv.Deletions = append(slices.Clone(inv.Deletions), forgotten)
 		m.saveInventory()
 	}
 }

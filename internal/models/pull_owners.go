@@ -81,6 +81,14 @@ func (p *pull) protectedReplicas(model stock.Model) (protected []cluster.Replica
 	return protected
 }
 
+// reportOverride ends a pull for the cluster that overrides machines' models. It names those machines even if this node has failed.
+func (p *pull) reportOverride(ctx context.Context, result outcome) error {
+	if err := p.failUnlessElsewhere(ctx, result, result.err); err != nil {
+		return err
+	}
+	return p.warn(fmt.Sprintf("the new version of %s replaces the one that belongs to %s", p.name, strings.Join(p.overridden, ", ")))
+}
+
 func (p *pull) theirsError(owners []string) error {
 	return fmt.Errorf("pull %s: %w, because another version belongs to %s: `ollamamax update %[1]s` replaces it",
 		p.name, errTheirs, cmp.Or(strings.Join(owners, ", "), "the cluster"))
@@ -113,7 +121,8 @@ const (
 
 // cameFromRegistry reports whether a version that some node has under the name is nobody's work.
 func (m *Models) cameFromRegistry(ctx context.Context, name manifest.Name, digest string) bool {
-	if desired, _ := m.deps.State().DesiredModel(name.String()); desired.Digest == digest && !desired.Made {
+	// A deleted model keeps its digest in the State, but not where it came from.
+	if desired, isDesired := m.deps.State().DesiredModel(name.String()); isDesired && desired.Digest == digest && !desired.Made {
 		return true
 	}
 	return m.registryHasFiles(ctx, name, digest)

@@ -132,12 +132,14 @@ func (h *home) noteNewOriginal(m *machine, mod *model) {
 		return
 	}
 
+	// While a command for the cluster awaits its agreement, the source is still that of the version before it.
+	awaitsAgreement := r.broughtBy != nil && !r.broughtBy.isAgreed
 	switch w := m.desired(mod.name); {
-	case isPlaced(w) && w.Source == m.ID():
+	case isPlaced(w) && w.Source == m.ID() && !awaitsAgreement:
 		h.reached["original: inherited from its source"]++
 	case r.outlives(w):
 		h.reached["original: a used replica has outlived its source"]++
-	case r.broughtBy != nil && !r.broughtBy.isAgreed && h.isSteadyAfter(m, r.since):
+	case awaitsAgreement && h.isSteadyAfter(m, r.since):
 		h.reached["original: the cluster has not agreed on its own command"]++
 	default:
 		return

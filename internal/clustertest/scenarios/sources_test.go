@@ -599,6 +599,24 @@ func TestANamedNodeTakesThePlaceOfAMissingReplica(t *testing.T) {
 	})
 }
 
+func TestAnUpdateAsksBeforeItReplacesWorkThatHasOutlivedADeletion(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.want("a:v1* b:v1 c:v1")
+		h.makeDirectly(h.a, "work")
+		h.want("a:work* b:work c:work")
+		h.b.Isolate()
+		time.Sleep(time.Minute)
+		servedBy(h.T, "b", h.b.Generate("m", "Hi"))
+		h.rm(h.a, 200)
+		h.b.Rejoin()
+		h.want("b:work*")
+
+		h.wantText(h.c.Ask("POST", "/api/v1/updates", `{"models":["m"]}`).Body, `"needs_confirmation":true`)
+		h.want("b:work*")
+	})
+}
+
 func TestAPullRightAfterADirectDeletionBringsTheNewVersion(t *testing.T) {
 	withSources(t, func(h sourcesHouse) {
 		h.pull(h.a)
