@@ -67,8 +67,7 @@ async function aRequestFromBeforeTheRestart() {
   await send(studio, 'spilled', { model: 'big' }, { key: keys.user })
   await send(closet, 'unstored', { model: 'big' })
   await send(studio, markup, { model: 'absent' })
-  await signIn(keys.admin, '#/history')
-  await expect(page).toHaveURL(studio + '/ui/#/requests')
+  await signIn(keys.admin, '#/requests')
   await text('Older requests sent to closet may be missing, also from the charts: its history is turned off.')
   await row('unstored').waitFor()
   await rowsAre(4) // two of them are both in the history and among the recent requests

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -615,6 +616,33 @@ func TestAnUpdateAsksBeforeItReplacesWorkThatHasOutlivedADeletion(t *testing.T) 
 		h.wantText(h.c.Ask("POST", "/api/v1/updates", `{"models":["m"]}`).Body, `"needs_confirmation":true`)
 		h.want("b:work*")
 	})
+}
+
+func TestADeletedModelStaysAwayAfterItsPullHasFailedOnAFullDisk(t *testing.T) {
+	var isFull atomic.Bool
+	disk := func(s *clustertest.Setup) {
+		s.WrapEngine = func(engine http.Handler) http.Handler {
+			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				if isFull.Load() && r.URL.Path == "/api/pull" {
+					http.Error(w, `{"error":"write blobs/sha256-0-partial: no space left on device"}`, http.StatusInternalServerError)
+					return
+				}
+				engine.ServeHTTP(w, r)
+			})
+		}
+	}
+
+	withSources(t, func(h sourcesHouse) {
+		h.pull(h.a)
+		h.want("a:v1* b:v1 c:v1")
+		h.rm(h.c, 200)
+
+		isFull.Store(true)
+		h.wantText(h.pullForCluster(h.c).Body, "space")
+		isFull.Store(false)
+		time.Sleep(10 * time.Minute)
+		h.want("a:v1* b:v1")
+	}, disk)
 }
 
 func TestAPullRightAfterADirectDeletionBringsTheNewVersion(t *testing.T) {
