@@ -18,9 +18,11 @@ func TestASplitModelSurvivesARollingUpgrade(t *testing.T) {
 		node    *member
 		program string
 	}{
+		// A node can go back only until all are upgraded.
+		{name: "an old head node and a new worker", node: worker},
+		{name: "both old again", node: worker, program: old},
 		{name: "a new head node and an old worker", node: head},
 		{name: "both new", node: worker},
-		{name: "an old head node and a new worker", node: head, program: old},
 	} {
 		step.node.stop(t)
 		step.node.executable = step.program
