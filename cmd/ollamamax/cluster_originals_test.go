@@ -51,10 +51,7 @@ func (x *trial) speaksFor() string {
 	return ""
 }
 
-func (x *trial) isFromOwner() bool { return x.speaksFor() == x.origin.owner() && !x.needsEverywhere() }
-
-// needsEverywhere reports whether the command refuses to run, as `ollamamax rm` does on a machine that is no node.
-func (x *trial) needsEverywhere() bool { return x.way == withSavedKey && x.command == rmModel }
+func (x *trial) isFromOwner() bool { return x.speaksFor() == x.origin.owner() }
 
 // isOllamasOn reports whether the command is one of Ollama's, and is sent to a machine.
 func (x *trial) isOllamasOn(node string) bool { return x.speaksFor() == node && x.way != withCLI }
@@ -254,7 +251,7 @@ func (x *trial) faultOnMac(after stores) string {
 func (x *trial) faultInOutput() string {
 	changesModel := slices.Contains([]modelCommand{rmModel, pullIt, pullToPC, createIt, copyToIt}, x.command)
 	isForCluster := x.speaksFor() == "" || x.way == withCLI
-	failsEarlier := x.spelling.isID() || x.needsEverywhere()
+	failsEarlier := x.spelling.isID()
 	if !changesModel || !isForCluster || failsEarlier {
 		return ""
 	}
