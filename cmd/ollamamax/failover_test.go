@@ -92,6 +92,22 @@ func TestOnlyAYesAtAJoinCopiesTheModels(t *testing.T) {
 	})
 }
 
+// A repeated join restarts the node, which then knows the other nodes' models from its files before it has heard from them.
+func TestAJoinWaitsForANodeThatItHasNotHeardFromYet(t *testing.T) {
+	simulateFailover(t, func(l *library) {
+		l.addAsUser(l.a, "mine", 1)
+		l.AwaitSettled()
+
+		l.b.Stop()
+		l.Partition(l.b)
+		l.b.Start()
+		l.Await("b's own engine is ready", func() bool { return l.b.Sees("b").Engine.Condition == cluster.EngineReady })
+		time.AfterFunc(500*time.Millisecond, l.Heal)
+
+		wantParts(l.t, l.endsJoin(l.b, "y\n"), "Copying 1 model")
+	})
+}
+
 func TestACopyForFailoverFollowsTheMachineThatHasTheOriginal(t *testing.T) {
 	simulateFailover(t, func(l *library) {
 		t := l.t

@@ -96,7 +96,8 @@ func awaitReports(ctx context.Context, c *api.Client) {
 
 func allHaveReported(status api.Status) bool {
 	for _, n := range status.Nodes {
-		isUnknown := n.Version == ""
+		// After a restart, this node knows the others from its files, and suspects each until its first heartbeat.
+		isUnknown := n.Version == "" || n.Condition == cluster.Suspect
 		awaitsEngine := n.Condition != cluster.Dead && n.Engine != nil && n.Engine.Condition != cluster.EngineReady
 		if isUnknown || awaitsEngine {
 			return false
