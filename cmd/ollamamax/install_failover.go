@@ -80,16 +80,21 @@ func (d failoverDialog) afterJoin(ctx context.Context) error {
 	return nil
 }
 
-// awaitReports returns when this node knows the models of all live nodes, or after reportTimeout. Its own Ollama may have just restarted.
-func awaitReports(ctx context.Context, c *api.Client) {
+// awaitReports returns the status once this node knows the models of all live nodes, or after reportTimeout. Its own Ollama may have just
+// restarted.
+func awaitReports(ctx context.Context, c *api.Client) (last api.Status) {
 	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
 	defer cancel()
 
 	for {
 		var status api.Status
-		if c.Get(ctx, "/api/v1/cluster/status", &status) != nil || allHaveReported(status) {
-			return
+		if c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
+			return last
 		}
+		if allHaveReported(status) {
+			return status
+		}
+		last = status
 		periodic.Sleep(ctx, startPollInterval)
 	}
 }

@@ -112,6 +112,9 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 	if s.WithoutFailover > 0 {
 		fmt.Fprintln(w, "\n"+withoutFailoverText(s.WithoutFailover))
 	}
+	if text := undecidedSharingText(s); text != "" {
+		fmt.Fprintf(w, "\n%s\n%s\n", text, shareAdvice)
+	}
 	if s.Problems > 0 {
 		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
 	}

@@ -264,6 +264,8 @@ type ExposedEngine struct {
 	Node    string `json:"node"`
 	Engine  string `json:"engine,omitempty"` // "" for the main engine
 	Address string `json:"address"`          // IP:PORT
+	// Hidden has the other machines' models that the node hides there, if it has taken the port over.
+	Hidden []string `json:"hidden,omitempty"`
 }
 
 // Link says whether one node can open a connection to another, and what it has measured of the connection in use. Unknown figures are

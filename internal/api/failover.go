@@ -6,7 +6,7 @@ type Failover struct {
 	Copies  []FailoverCopy `json:"copies"` // on offer; after a POST, those that were started
 	Size    int64          `json:"size"`   // bytes of all copies
 	Skipped []SkippedModel `json:"skipped"`
-	// Warnings say how a started copy differs from the usual one.
+	// Warnings say who else could reach an offered copy, or how a started copy differs from the usual one.
 	Warnings []string `json:"warnings,omitempty"`
 }
 

@@ -52,7 +52,7 @@ func (v *View) Lookup(name string) (key, digest string) {
 func (v *View) withDigest(prefix string) (key, digest string) {
 	for t := range v.ownEngines {
 		for _, m := range t.Models {
-			if !strings.HasPrefix(m.Digest, prefix) {
+			if !strings.HasPrefix(m.Digest, prefix) || v.Hides(t, m.Name) {
 				continue
 			}
 			if digest != "" && digest != m.Digest {
@@ -129,7 +129,7 @@ func (v *View) OnlyModelFor(c Caller, path string) (name string, several bool) {
 func (v *View) onlyModel(counts func(Target, Model) bool) (name string, several bool) {
 	for t := range v.ownEngines {
 		for _, m := range t.Models {
-			if !counts(t, m) {
+			if !counts(t, m) || v.Hides(t, m.Name) {
 				continue
 			}
 			if name != "" && CanonicalModel(name) != CanonicalModel(m.Name) {

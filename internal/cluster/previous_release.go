@@ -45,6 +45,9 @@ func (c Command) ForPreviousRelease() Command {
 	return c
 }
 
+// KnowsDevices reports whether a node hides other machines' models from devices without a key, and reports its OpenPort.
+func (n *Node) KnowsDevices() bool { return n.StateFormat >= sourcesFormat }
+
 // ReadMarksOfPreviousRelease turns what 0.10.0 reports as a pulled or created model into an original.
 func (m *Model) ReadMarksOfPreviousRelease() {
 	m.Placed = m.Placed && !m.Asked && !m.Made

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 )
@@ -36,6 +37,9 @@ type View struct {
 	desired   map[string]Desired          // the State's models, by CanonicalModel
 	deleted   map[string][]Replica        // the remaining replicas of deleted models, by CanonicalModel
 	fallbacks fallbackIndex
+
+	forDevices func() *View           // builds the result of For on first use; nil in that result
+	hidden     map[hiddenReplica]bool // nil except in that result
 }
 
 // Replica is a model in one engine.
@@ -80,6 +84,7 @@ func newView(self NodeID, at time.Time, nodes []*Node, earlier *View) *View {
 	}
 
 	v.index(earlier)
+	v.forDevices = sync.OnceValue(v.withoutHidden)
 	return v
 }
 

@@ -434,6 +434,11 @@ models:
   # The machine's owner can also set this with `ollamamax config set models.manual true`. Default false. Takes effect at once.
   manual: false
 
+  # share lets devices on the network use this machine's models without an API key, through the port 11434 of any node that is open to
+  # them. They can then read, prompt and copy these models. The machine's owner can also set this with
+  # `ollamamax config set models.share true`. Default false. Takes effect at once.
+  share: false
+
   # pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
   # Remove a model from the list before you delete it. Default none. Takes effect at once.
   pull: []

@@ -15,12 +15,15 @@ import (
 // FromOwner is the source of a value that the machine's owner has set on the running node.
 const FromOwner = "owner"
 
-// DiskReserveSetting is the path of the disk reserve.
-const DiskReserveSetting = "models.disk_reserve_bytes"
+// The paths of two of the owner's settings.
+const (
+	DiskReserveSetting = "models.disk_reserve_bytes"
+	ShareSetting       = "models.share"
+)
 
 // IsOwnerSetting reports whether a machine's owner can change a setting on the running node.
 func IsOwnerSetting(path string) bool {
-	return slices.Contains([]string{"models.manual", DiskReserveSetting}, path)
+	return slices.Contains([]string{"models.manual", ShareSetting, DiskReserveSetting}, path)
 }
 
 // CheckOwnerValue returns an error if a value for an owner's setting is invalid or would be misread.
@@ -47,7 +50,7 @@ func (c Config) WithOwnerValues(values map[string]string) Config {
 // applyOwnerValue sets one value. It copies the Sources before it changes them.
 func (c *Config) applyOwnerValue(path, text string) error {
 	if !IsOwnerSetting(path) {
-		return errors.New("a machine's owner can set only models.manual and " + DiskReserveSetting + " in this way")
+		return errors.New("a machine's owner can set only models.manual, " + ShareSetting + " and " + DiskReserveSetting + " in this way")
 	}
 	value, err := parseShared(Shared{Path: path}, cluster.Setting{Name: path, Value: text})
 	if err != nil {

@@ -67,7 +67,7 @@ func equal(a, b reflect.Value) bool {
 var live = []string{
 	"node.labels", "node.always_on", "node.stop_delay", "node.stop_grace", "api.cors", "engine.lend", "engine.memory", "engines",
 	"gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule", "context", "sleep",
-	"models.replicas", "models.repair_after", "models.manual", "models.pull", "models.preload",
+	"models.replicas", "models.repair_after", "models.manual", "models.share", "models.pull", "models.preload",
 	"models.disk_reserve_bytes", "models.check_rate", "models.check_every", "models.download_bandwidth",
 	"prompt_cache.size", "prompt_cache.age", "prompt_cache.daily_writes", "prompt_cache.standby",
 	"access.limits", "fault", "telemetry.log_level", "gateway.timeouts.read", "gateway.timeouts.write",

@@ -3,6 +3,7 @@ package doctor
 import (
 	"fmt"
 	"net/netip"
+	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -26,6 +27,15 @@ func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine) (warnings [
 			Warning:       true,
 			whatOfSeveral: fmt.Sprintf(what, t.Engine.Called(), "the node's network address"),
 		})
+
+		if len(e.Hidden) > 0 {
+			warnings = append(warnings, Finding{
+				Where:   t.Name(),
+				What:    "devices without an API key do not get these models of other machines here: " + strings.Join(e.Hidden, ", "),
+				Remedy:  "If they should, run `" + cluster.ShareCommand + "` on the machine that has the original",
+				Warning: true,
+			})
+		}
 	}
 	return warnings
 }

@@ -121,8 +121,12 @@ func canAggregateFrom(e *cluster.Engine, form dialect.Form) bool {
 
 // replicasFor yields the replicas of a model, or of all models of an alias.
 func (g *Gateway) replicasFor(model string) iter.Seq[cluster.Replica] {
+	return g.replicasIn(g.deps.View(), model)
+}
+
+// replicasIn is replicasFor in a given View.
+func (g *Gateway) replicasIn(view *cluster.View, model string) iter.Seq[cluster.Replica] {
 	return func(yield func(cluster.Replica) bool) {
-		view := g.deps.View()
 		models := g.deps.Resolve(model)
 		if len(models) == 0 {
 			models = []string{model}

@@ -23,6 +23,7 @@ func (g *Gateway) serveAny(x *exchange, req *request) error {
 	if len(models) > 0 && !req.route.changes() {
 		// A request that resumes an interrupted response must stay with the model that has begun it.
 		models = x.narrowToResumedModel(models)
+		models = g.withoutHidden(x.ctx, models)
 		requests = g.aliasRequests(req, models)
 	}
 

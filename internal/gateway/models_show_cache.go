@@ -148,7 +148,7 @@ func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool
 		return false
 	}
 
-	v := g.deps.View()
+	v := g.viewOf(x.ctx)
 	holders := v.Holders(req.Key())
 	meant := v.Meaning(&req.Request)
 	isAsked := func(r cluster.Replica) bool { return canBeAsked(r) && meant.Fit(r, &req.Request) != cluster.Unfit }

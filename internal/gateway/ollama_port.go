@@ -94,6 +94,10 @@ func (g *Gateway) followOwnOllama(x *exchange, serve func(*Gateway, *exchange)) 
 		panic(http.ErrAbortHandler)
 	case g.knowsOwnOllama():
 		serve(g, x)
+	case g.viewOf(x.ctx).HidesAny():
+		// Ollama's own lists would show its replicas of other machines' models.
+		g.recheck(x.ctx, g.deps.View().SelfNode().Main())
+		serve(g, x)
 	default:
 		g.dispatch(x, newDraft(x).done().onlyFor(g.deps.View().SelfNode().Main()))
 	}

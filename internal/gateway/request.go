@@ -60,6 +60,7 @@ func newDraft(x *exchange) *draft {
 	d.Path = x.r.URL.Path
 	caller := cluster.CallerOf(x.r.Context())
 	d.OnOllamaPort = caller.OnOllamaPort
+	d.FromDevice = caller.IsDevice
 	d.Unaddressed = caller.Unaddressed
 	if x.isFromPeer {
 		d.origin = fromPeer

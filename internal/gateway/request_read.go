@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"net/http"
 	"strings"
 
@@ -59,7 +60,10 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 
 	g.awaitFreshModel(x, d.Model)
 	g.recheckOwnEngine(x, d.Model)
-	d.lookUp(g.deps.View())
+	if err := cmp.Or(g.mustNameOpenModels(x, &d.request), g.mustSpareClustersModel(x, &d.request)); err != nil {
+		return err
+	}
+	d.lookUp(g.viewOf(x.ctx))
 	if err := g.restrict(x, d); err != nil {
 		return err
 	}

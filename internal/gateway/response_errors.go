@@ -96,7 +96,7 @@ func (g *Gateway) whyNoLease(req *request, err error) error {
 	var full *cluster.NoRoomError
 	switch {
 	case errors.Is(err, cluster.ErrNobody):
-		return noCandidate(g.deps.View(), req)
+		return noCandidate(g.deps.View().For(req.FromDevice), req)
 	case errors.As(err, &full):
 		return &refusal{status: http.StatusServiceUnavailable, message: full.Why, retryAfter: full.RetryAfter}
 	}

@@ -121,9 +121,9 @@ func (g *Gateway) forwardUnknown(x *exchange) {
 	who := cluster.CallerOf(x.r.Context())
 	hasRoute := self != nil && self.Engine.Has(x.r.URL.Path)
 
-	// An unknown route may use any model, so it is closed to a key with restrictions or limits. An escaped path is refused because the
-	// engine might take it for a known route.
-	isRestricted := len(who.Models) > 0 || len(who.Limits) > 0
+	// An unknown route may use any model, so it is closed to a key with restrictions or limits, and to a device from which one of the
+	// engine's models is hidden. An escaped path is refused because the engine might take it for a known route.
+	isRestricted := len(who.Models) > 0 || len(who.Limits) > 0 || g.hidesOwnModel(x.ctx)
 	isEscaped := x.r.URL.RawPath != ""
 	isForbidden := isWithheld(x.r.URL.Path) || isRestricted || isEscaped
 	if isForbidden || !hasRoute {

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"fmt"
 	"net/http"
 	"slices"
@@ -29,7 +30,7 @@ func (g *Gateway) forwardExtra(x *exchange) {
 	}
 
 	if req.Model == "" && !req.has(dialect.WrongType) {
-		name, err := impliedModel(g.deps.View(), req, cluster.CallerOf(x.r.Context()))
+		name, err := impliedModel(g.viewOf(x.ctx), req, cluster.CallerOf(x.r.Context()))
 		if err != nil {
 			g.fail(x, err)
 			return
@@ -47,7 +48,7 @@ func (g *Gateway) forwardExtra(x *exchange) {
 func impliedModel(v *cluster.View, req *request, caller cluster.Caller) (string, error) {
 	self := v.SelfNode()
 	hasOneModel := self != nil && self.Engine.HasOwn(req.Path) && len(self.Models) == 1
-	if hasOneModel && caller.MayUse(self.Models[0].Name) {
+	if hasOneModel && caller.MayUse(self.Models[0].Name) && !v.Hides(self.Main(), self.Models[0].Name) {
 		return self.Models[0].Name, nil
 	}
 
@@ -76,7 +77,7 @@ func isLiveResponse(resp *http.Response) bool {
 // takes no name with a slash. In these cases the gateway responds from the list of models.
 func (g *Gateway) forwardModel(x *exchange) {
 	// A name may begin with a slash, which is lost because a double slash in a path is redirected to a single one.
-	v := g.deps.View()
+	v := g.viewOf(x.ctx)
 	name := strings.TrimPrefix(x.r.URL.Path, "/v1/models/")
 	if len(v.Holders(name)) == 0 && len(v.Holders("/"+name)) > 0 {
 		name = "/" + name
@@ -87,7 +88,7 @@ func (g *Gateway) forwardModel(x *exchange) {
 	d.Accepts = cluster.ChosenFirst
 	d.lookUp(v)
 	req := d.done()
-	if err := req.mayName(x.r, name); err != nil {
+	if err := cmp.Or(req.mayName(x.r, name), g.mustNameOpenModels(x, req)); err != nil {
 		g.fail(x, err)
 		return
 	}

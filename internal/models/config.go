@@ -26,6 +26,10 @@ type Config struct {
 	// commands that are sent to this node change them. It still serves its models, and other nodes can copy them.
 	// The machine's owner can also set this with `ollamamax config set models.manual true`. Default false.
 	Manual bool `yaml:"manual"`
+	// Share lets devices on the network use this machine's models without an API key, through the port 11434 of any node that is open to
+	// them. They can then read, prompt and copy these models. The machine's owner can also set this with
+	// `ollamamax config set models.share true`. Default false.
+	Share bool `yaml:"share"`
 	// Pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
 	// Remove a model from the list before you delete it. Default none.
 	Pull []string `yaml:"pull"`

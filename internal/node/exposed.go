@@ -34,6 +34,11 @@ func (n *Node) exposedEngines(ctx context.Context) []api.ExposedEngine {
 	}
 	asking.Wait()
 
+	for i, t := range targets {
+		if t.IsMain() && self.OpenPort == cluster.PortOpenByNode {
+			found[i].Hidden = n.View().For(true).HiddenModels()
+		}
+	}
 	return slices.DeleteFunc(found, func(e api.ExposedEngine) bool { return e.Address == "" })
 }
 

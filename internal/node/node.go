@@ -117,8 +117,9 @@ type Node struct {
 	// Idle periods, in which the periodic loops slow down.
 	pace      periodic.Pace
 	fresh     freshness
-	lastView  atomic.Pointer[cluster.View]  // what activateOnChange saw last
-	lastState atomic.Pointer[cluster.State] // likewise
+	openPorts atomic.Pointer[map[cluster.NodeID]bool] // see watchOpenPorts
+	lastView  atomic.Pointer[cluster.View]            // what activateOnChange saw last
+	lastState atomic.Pointer[cluster.State]           // likewise
 
 	// Sleep and Wake-on-LAN.
 	waker   *wake.Waker

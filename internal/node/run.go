@@ -146,6 +146,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.persistSpeeds,
 		n.reportDemand,
 		n.watchCache,
+		n.watchOpenPorts,
 		n.survey.Run,
 		n.settings.Run,
 		n.webhook.Run,

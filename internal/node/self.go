@@ -25,8 +25,11 @@ func (n *Node) newView() *view.Builder {
 		Load:   n.load,
 		Judge:  n.health.Judge,
 		Risk:   n.risk,
-		Mark:   n.waker.Mark,
 		Ask:    n.askForHearsay,
+		Mark: func(nodes []*cluster.Node) {
+			n.waker.Mark(nodes)
+			n.markOpenPorts(nodes)
+		},
 		Agreed: func() (*cluster.State, view.Agreement) {
 			agreed := n.member.RaftStatus()
 			return n.member.State(), view.Agreement{
@@ -113,6 +116,7 @@ func (n *Node) describeSelf() *cluster.Node {
 	self.NotAboveGPUPercent = n.settings.Current().Schedule.Availability.NotAboveGPUPercent
 
 	n.describeModels(self)
+	n.describeDevices(self)
 	n.describeCache(self)
 	n.local.Describe(self)
 	n.local.DescribeGuests(self, n.member.State().Models)

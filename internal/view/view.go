@@ -62,7 +62,7 @@ type Deps struct {
 	Judge func(cluster.NodeID) (condition cluster.Condition, why cluster.Reason, lastHeard time.Time)
 	// Risk estimates how likely a node is to fail soon, from 0 to 1.
 	Risk func(*cluster.Node) float64
-	// Mark decides which of the nodes sleep. The first node is this one. It may be nil.
+	// Mark adds what this node has found out about the nodes, such as which of them sleep. The first node is this one. It may be nil.
 	Mark func([]*cluster.Node)
 	// Ask returns the result of Tell on a peer.
 	Ask func(ctx context.Context, peer, about cluster.NodeID) (Hearsay, error)

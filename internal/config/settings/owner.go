@@ -59,7 +59,7 @@ func (s *Settings) checkOwnerChange(path string, value *string) error {
 // readOwnerValues reads the values that ChangeOwnerValue has stored.
 func (s *Settings) readOwnerValues() {
 	if err := atomicfile.ReadJSON(s.deps.OwnerFile, &s.owner); err != nil {
-		s.deps.Log.Warn("cannot read the owner's values of models.manual and models.disk_reserve_bytes: "+
+		s.deps.Log.Warn("cannot read the owner's values of models.manual, models.share and models.disk_reserve_bytes: "+
 			"set them again with `ollamamax config set NAME VALUE`", "err", err)
 	}
 }

@@ -133,7 +133,8 @@ func (l Lists) PS(isShown func(cluster.Target, cluster.Loaded) bool) []byte {
 		for t := range n.Targets() {
 			for _, loaded := range t.Loaded {
 				key := cluster.CanonicalModel(loaded.Name) + "@" + loaded.Digest
-				if seen[key] || !l.MayUse(loaded.Name) || t.Engine.Condition == cluster.EngineDown {
+				mayUse := l.MayUse(loaded.Name) && !l.View.Hides(t, loaded.Name)
+				if seen[key] || !mayUse || t.Engine.Condition == cluster.EngineDown {
 					continue
 				}
 				if record := psRecord(t, loaded); record != nil && isShown(t, loaded) {

@@ -6,11 +6,10 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
 
 // An engine in a container or on another machine cannot reach the registry on loopback. This file finds further addresses at which the
@@ -26,8 +25,6 @@ var (
 	loopback = []netip.Prefix{netip.MustParsePrefix("127.0.0.0/8")}
 	// hostNames are what a container calls the machine on which it runs.
 	hostNames = []string{"host.docker.internal", "host.containers.internal"}
-	// containerBridge matches the names that Docker, Podman and nerdctl give to their bridges. A LAN's bridge may be called br0 or br-lan.
-	containerBridge = regexp.MustCompile(`^(docker\d+|(docker|br)-[0-9a-f]{8,12}|(cni-)?podman\d+|nerdctl\d+)$`)
 )
 
 // Entrance is an address at which the registry can listen for its engine.
@@ -138,12 +135,12 @@ func readSystemNetwork() (n network, err error) {
 }
 
 func (l link) leadsToContainers() bool {
-	return containerBridge.MatchString(l.name) && l.kind != outerBridge
+	return hostaddr.IsContainerBridge(l.name) && l.kind != outerBridge
 }
 
 // isInner reports whether the link ends inside this machine, as far as that can be seen.
 func (l link) isInner() bool {
-	return l.leadsToContainers() || l.kind == innerBridge || strings.HasPrefix(l.name, "vEthernet (WSL")
+	return l.leadsToContainers() || l.kind == innerBridge || hostaddr.IsWSL(l.name)
 }
 
 // entrance returns an entrance on this link that accepts connections from the given addresses.

@@ -36,6 +36,7 @@ const confirm = offer => ask({
   text: [
     'With a second replica, a model survives the failure of its node. The originals stay where they are.',
     table('', [['Model'], ['Nodes'], ['Size', 'num']], offer.copies.map(row)),
+    ...(offer.warnings ?? []).map(warning => `Warning: ${warning}.`),
     offer.skipped.length > 0 && `This leaves out ${plural(offer.skipped.length, 'model')}. The command below says why.`,
   ],
   run: () => accept(offer),

@@ -1,5 +1,5 @@
 // @ts-check
-// The settings with which a machine's owner protects its disk from the cluster. Only the node itself can change them.
+// The settings with which a machine's owner protects its disk and its models from the cluster. Only the node itself can change them.
 import { h, tell } from './parts.js';
 import { size } from './controls.js';
 import { call, self } from './feed.js';
@@ -9,11 +9,12 @@ import { isSingleNode } from './members.js';
 import { inFile } from './node-config.js';
 
 /**
- * @typedef {{id: string, name: string, manual_models?: boolean, disk_reserve?: number}} Machine
+ * @typedef {{id: string, name: string, manual_models?: boolean, sharing?: string, disk_reserve?: number}} Machine
  * @typedef {(label: string, summary: string, value: unknown, control: unknown, remark?: unknown) => HTMLElement} Row
  */
 
 const manual = { path: 'models.manual', label: 'Manage models manually' };
+const share = { path: 'models.share', label: 'Share models with devices' };
 const reserve = { path: 'models.disk_reserve_bytes', label: 'Minimum free disk space' };
 
 /** @type {(name: string, value: string) => Promise<unknown>} */
@@ -32,21 +33,30 @@ export function ownerRows(n, row) {
     return row(label, summary, value, control);
   };
 
-  const state = { role: 'switch', 'aria-checked': String(Boolean(n.manual_models)), 'aria-label': manual.label };
+  /** @type {(setting: typeof manual, summary: string, isOn: boolean, result: string) => HTMLElement} */
+  const switchRow = (setting, summary, isOn, result) => {
+    const state = { role: 'switch', 'aria-checked': String(isOn), 'aria-label': setting.label };
+    const control = h('button', { type: 'button', ...state, onclick: () => flip(setting.path, !isOn, result) });
+    return ownerRow(setting, summary, isOn ? h('b', {}, 'on') : 'off', control);
+  };
+
+  const isManual = Boolean(n.manual_models);
+  const isShared = n.sharing === 'on';
   return [
-    ownerRow(manual, 'If this is on, only commands on this machine add, update or delete its models.',
-      n.manual_models ? h('b', {}, 'on') : 'off', h('button', { type: 'button', ...state, onclick: () => flipManual(n) })),
+    switchRow(manual, 'If this is on, only commands on this machine add, update or delete its models.', isManual,
+      isManual ? 'The cluster may change the models on this node again.' : 'The cluster no longer changes the models on this node.'),
+    switchRow(share, 'If this is on, devices without an API key can use this machine’s models through another node’s open port 11434.', isShared,
+      isShared ? 'Devices without an API key no longer get these models elsewhere.' : 'Devices without an API key can now use these models.'),
     ownerRow(reserve, 'The cluster copies no model here that would need this space.',
       h('b', {}, size.words(String(n.disk_reserve))), button('Edit', () => editReserve(n), reserve.label)),
   ];
 }
 
-/** @type {(n: Machine) => Promise<void>} */
-async function flipManual(n) {
-  const isManual = !n.manual_models;
+/** Saves a switch, and tells the user the result. @type {(path: string, isOn: boolean, result: string) => Promise<void>} */
+async function flip(path, isOn, result) {
   try {
-    await save(manual.path, String(isManual));
-    tell(isManual ? 'The cluster no longer changes the models on this node.' : 'The cluster may change the models on this node again.');
+    await save(path, String(isOn));
+    tell(result);
   } catch (error) {
     tell(/** @type {Error} */ (error).message);
   }

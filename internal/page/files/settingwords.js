@@ -131,6 +131,7 @@ export const fileOnly = {
   'models.pull': { label: 'Models to pull', control: plainText },
   'models.preload': { label: 'Preloaded models', control: plainText },
   'models.manual': { label: 'Manage models manually', control: onOff },
+  'models.share': { label: 'Share models with devices', control: onOff },
   'models.disk_reserve_bytes': { label: 'Minimum free disk space', control: size },
   'models.bandwidth': { label: 'Replication limit per second', control: zeroMeans('no limit', size) },
   'engine.memory': { label: 'Memory for models', control: zeroMeans('detected automatically', size) },

@@ -27,6 +27,18 @@ func (p *planner) shareRefusal(n *cluster.Node, size int64) string {
 	return "the copies would take more than a quarter of its " + cluster.FormatSize(space) + " of free disk space"
 }
 
+// openPortRefusal says why a model that somebody has created must not go to a node unasked, or returns "". Devices reach the Ollama of an
+// open machine directly if the node has not taken its port over, or is down. A pulled model passes, because they could pull it there too.
+func (p *planner) openPortRefusal(n *cluster.Node, desired cluster.Desired) string {
+	v := p.in.View
+	source := v.Source(desired)
+	isPrivate := desired.Made && source != "" && !v.SharesWith(source, n.ID)
+	if !isPrivate || n.OpenPort == cluster.PortClosed {
+		return ""
+	}
+	return "its Ollama's port is open to the network, and " + v.NameOrID(source) + " does not share its models"
+}
+
 // managedBytes returns the disk space of a node's managed replicas. Weights count once, and not at all if an original has them too.
 func managedBytes(n *cluster.Node) (total int64) {
 	counted := map[string]bool{}
@@ -48,7 +60,7 @@ func managedBytes(n *cluster.Node) (total int64) {
 	return total
 }
 
-// spareDisks refuses the nodes whose share is full, unless a user has given the number of replicas. The best node is exempt: it has the
+// spareDisks refuses the nodes that get the model only on request, unless a user has given the number of replicas. The best node is exempt: it has the
 // model, or gets its first replica.
 func spareDisks(all []*candidate, desired cluster.Desired) {
 	isCounted := desired.Counted || desired.Replicas == cluster.EveryNode || desired.Replicas > defaultReplicas
@@ -61,13 +73,13 @@ func spareDisks(all []*candidate, desired cluster.Desired) {
 	best := slices.MinFunc(eligible, rank.compare)
 	for _, c := range eligible {
 		if c != best {
-			c.refusal = c.overShare
+			c.refusal = c.onRequest
 		}
 	}
 }
 
-// canHoldOnRequest reports whether nothing but its share keeps the node from holding the model.
-func (c *candidate) canHoldOnRequest() bool { return c.refusal == "" || c.refusal == c.overShare }
+// canHoldOnRequest reports whether the node would get the model if a user asked for that.
+func (c *candidate) canHoldOnRequest() bool { return c.refusal == "" || c.refusal == c.onRequest }
 
 // shareWarnings says that a model gets no second replica, if it would get one on request.
 func (p *planner) shareWarnings(desired cluster.Desired) []string {

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// asksToShare returns what `install` prints about sharing on a node, if the user types an answer.
+func (l *library) asksToShare(n *clustertest.Node, answer string) string {
+	l.t.Helper()
+	var out strings.Builder
+	if err := offerSharing(l.t.Context(), n.API(), &questions{in: strings.NewReader(answer), out: &out, attended: true}); err != nil {
+		l.t.Fatal(err)
+	}
+	time.Sleep(2 * time.Second)
+	return out.String()
+}
+
+func TestInstallAsksOnceWhetherToShareModelsWithAnotherMachinesDevices(t *testing.T) {
+	open := clustertest.Only("a", func(s *clustertest.Setup) { s.Config.API.OllamaListen = "0.0.0.0:11400" })
+	simulateLibrary(t, func(l *library) {
+		command(l.t, l.b, "status", 0, "They do not get the models of b.", cluster.ShareCommand)
+		if got := l.asksToShare(l.a, "y\n"); got != "" {
+			l.t.Errorf("without another open port, got %q, want no question", got)
+		}
+
+		for _, tc := range []struct {
+			node   *clustertest.Node
+			answer string
+			want   cluster.Sharing
+		}{{l.b, "\n", cluster.NotShared}, {l.c, "y\n", cluster.Shared}} {
+			wantParts(l.t, l.asksToShare(tc.node, tc.answer), "port 11434 of a without an API key", "[y/N]")
+			if got := l.a.Sees(tc.node.Name).Sharing; got != tc.want {
+				l.t.Errorf("after %q, got %q, want %q", tc.answer, got, tc.want)
+			}
+			if got := l.asksToShare(tc.node, "y\n") + undecidedSharingText(tc.node.Status()); got != "" {
+				l.t.Errorf("after an answer, got %q, want neither a question nor a note", got)
+			}
+		}
+	}, open)
+}

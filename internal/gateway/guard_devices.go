@@ -1,0 +1,156 @@
+package gateway
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/http"
+	"slices"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+)
+
+// A device is a caller without a key that reaches Ollama's port from the network. Its requests read a View without the models that other
+// machines do not share: see cluster.View.For. This file keeps them from reaching such a model through an engine's own lookup.
+
+// errHiddenReplica is the error of Gateway.send for a replica that is hidden from the caller.
+const errHiddenReplica = refusedError("it has no such model for devices without an API key")
+
+// viewOf returns the View as the caller in ctx sees it.
+func (g *Gateway) viewOf(ctx context.Context) *cluster.View {
+	return g.deps.View().For(cluster.CallerOf(ctx).IsDevice)
+}
+
+// mustNameOpenModels refuses a device's request that names any model but the ones that it sees. An engine may know more spellings than
+// the node does, so a name that nobody has gets the same error as a hidden one.
+func (g *Gateway) mustNameOpenModels(x *exchange, req *request) error {
+	if !g.viewOf(x.ctx).HidesAny() {
+		return nil
+	}
+
+	for _, name := range req.modelsRead() {
+		if name == "" || g.isOpen(x.ctx, name) {
+			continue
+		}
+
+		// This machine's Ollama may be starting, and so may not have listed its models yet.
+		if err := g.learnOwnModels(x.ctx); err != nil {
+			return err
+		}
+		if !g.isOpen(x.ctx, name) {
+			return notFoundForDevice(g.deps.View(), name)
+		}
+	}
+
+	// Ollama pulls a base that it lacks, so any name will do that it cannot take for a hidden replica.
+	base := req.base()
+	v := g.deps.View()
+	key, _ := v.Lookup(base)
+	mayBeHiddenHere := g.viewOf(x.ctx).Hides(v.SelfNode().Main(), key) || cluster.DigestName(base)
+	if mayBeHiddenHere && !g.isOpen(x.ctx, base) {
+		return notFoundForDevice(v, base)
+	}
+	return nil
+}
+
+// modelsRead returns the names in a request that must stand for an existing model, apart from a create's base.
+func (req *request) modelsRead() []string {
+	switch req.route.path {
+	case dialect.PullRoute, dialect.CreateRoute:
+		return nil
+	case dialect.CopyRoute:
+		return []string{req.Model}
+	}
+	// Engines differ in which of several names they use.
+	return append([]string{req.Model}, req.fields.Names...)
+}
+
+// isOpen reports whether a name stands for a model that the caller sees, for an alias of one, or for one of Ollama's cloud.
+func (g *Gateway) isOpen(ctx context.Context, name string) bool {
+	v := g.viewOf(ctx)
+	isListed := func(model string) bool {
+		key, _ := v.Lookup(cluster.WithRegistry(model))
+		return len(v.Holders(key)) > 0 || cluster.CloudModel(model)
+	}
+	return isListed(name) || slices.ContainsFunc(g.deps.Resolve(name), isListed)
+}
+
+// withoutHidden returns those of an alias's models that the caller sees. If there are none, it returns all, which then fail.
+func (g *Gateway) withoutHidden(ctx context.Context, models []string) []string {
+	if !g.viewOf(ctx).HidesAny() {
+		return models
+	}
+	open := slices.DeleteFunc(slices.Clone(models), func(model string) bool { return !g.isOpen(ctx, model) })
+	if len(open) == 0 {
+		return models
+	}
+	return open
+}
+
+// learnOwnModels returns when the View has the models of this machine's Ollama.
+func (g *Gateway) learnOwnModels(ctx context.Context) error {
+	if g.knowsOwnOllama() {
+		return nil
+	}
+	if err := g.awaitOwnOllama(ctx); err != nil {
+		return refuse(http.StatusBadGateway, err.Error())
+	}
+	g.recheck(ctx, g.deps.View().SelfNode().Main())
+	return nil
+}
+
+// notFoundForDevice is Ollama's error, with advice that does not tell whether another machine has the model.
+func notFoundForDevice(v *cluster.View, name string) error {
+	message := fmt.Sprintf("model '%s' not found: if another machine than %s has it, ask that machine's owner for an API key, or to run `%s` there",
+		excerpt(name), v.NameOrID(v.Self), cluster.ShareCommand)
+	return &refusal{status: http.StatusNotFound, message: message, fromAPI: true}
+}
+
+// mustSpareClustersModel refuses a device's command at the cluster's name that would delete or overwrite a model on all machines. With
+// Ollama alone it could do that on one. A pull that only brings the registry's next version is allowed.
+func (g *Gateway) mustSpareClustersModel(x *exchange, req *request) error {
+	caller := cluster.CallerOf(x.ctx)
+	if !caller.IsDevice || !caller.Unaddressed || !cluster.WritesModels(req.route.path) {
+		return nil
+	}
+
+	v := g.viewOf(x.ctx)
+	name := cmp.Or(req.newModel(), req.Model)
+	isUpdate := req.route.path == dialect.PullRoute && !v.IsMade(cluster.CanonicalModel(name))
+	if isUpdate || len(v.Replicas(name)) == 0 {
+		return nil
+	}
+	return refuse(http.StatusForbidden, fmt.Sprintf("nothing was changed, because deleting or replacing '%s' for the whole cluster needs "+
+		"an operator's API key: ask an admin for one, or send the command to one machine's own address", excerpt(name)))
+}
+
+// reachesHiddenReplica reports whether a call of a device is for a model that this engine must not serve to it.
+func (g *Gateway) reachesHiddenReplica(ctx context.Context, to cluster.Target, r *cluster.Request) bool {
+	return r != nil && r.Model != "" && g.viewOf(ctx).Hides(to, r.Key())
+}
+
+// hidesOwnModel reports whether this machine's Ollama has a replica that is hidden from the caller.
+func (g *Gateway) hidesOwnModel(ctx context.Context) bool {
+	v := g.viewOf(ctx)
+	own := v.SelfNode().Main()
+	return v.HidesAny() && slices.ContainsFunc(own.Models, func(m cluster.Model) bool { return v.Hides(own, m.Name) })
+}
+
+// mustBeOpenToOldNode refuses a request for a private model that has come in on the open port of a node of 0.10.0. Such a node hides
+// nothing from devices, and does not say whether one has sent the request.
+func (g *Gateway) mustBeOpenToOldNode(x *exchange, req *request, own cluster.Target) error {
+	v := g.deps.View()
+	entry := v.Node(x.guest())
+	if entry == nil || entry.KnowsDevices() || entry.OpenPort == cluster.PortClosed {
+		return nil
+	}
+
+	_, isHeld := own.Model(req.Key())
+	isOwn := func(r cluster.Replica) bool { return r.ID() == own.ID() }
+	if !isHeld || slices.ContainsFunc(v.OpenAt(entry.ID, req.Key()), isOwn) {
+		return nil
+	}
+	return refuse(http.StatusForbidden, fmt.Sprintf("model '%s' is not shared with devices, and port 11434 of %s is open to the network: "+
+		"ask the owner of %[2]s to upgrade OllamaMax, or the model's owner to run `%s` there", excerpt(req.Model), entry.Name, cluster.ShareCommand))
+}
