@@ -117,9 +117,12 @@ type Node struct {
 	// Idle periods, in which the periodic loops slow down.
 	pace      periodic.Pace
 	fresh     freshness
-	openPorts atomic.Pointer[map[cluster.NodeID]bool] // see watchOpenPorts
-	lastView  atomic.Pointer[cluster.View]            // what activateOnChange saw last
-	lastState atomic.Pointer[cluster.State]           // likewise
+	lastView  atomic.Pointer[cluster.View]  // what activateOnChange saw last
+	lastState atomic.Pointer[cluster.State] // likewise
+
+	// Which nodes' Ollamas accept connections from the network: see watchOpenPorts.
+	openPorts      atomic.Pointer[map[cluster.NodeID]bool]
+	portsMayDiffer chan struct{}
 
 	// Sleep and Wake-on-LAN.
 	waker   *wake.Waker

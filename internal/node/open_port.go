@@ -11,7 +11,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
-	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 )
@@ -25,27 +24,35 @@ const (
 	usualOllamaPort = "11434"
 )
 
-// watchOpenPorts keeps n.openPorts current until ctx ends.
+// watchOpenPorts keeps n.openPorts current until ctx ends. It looks at each new View.
 func (n *Node) watchOpenPorts(ctx context.Context) {
 	var probed map[cluster.NodeID][]string
 	var probedAt time.Time
-	periodic.Poll(ctx, time.Second, func() {
+	for {
 		addresses := n.addressesToProbe()
-		if maps.EqualFunc(addresses, probed, slices.Equal) && time.Since(probedAt) < openPortEvery {
-			return
+		if !maps.EqualFunc(addresses, probed, slices.Equal) || time.Since(probedAt) >= openPortEvery {
+			n.probePorts(ctx, addresses)
+			probed = addresses
+			probedAt = time.Now()
 		}
-		probed = addresses
-		probedAt = time.Now()
 
-		// What is known of a port outlasts a restart of its Ollama, during which there is nothing to probe.
-		isOpen := map[cluster.NodeID]bool{n.id: n.isPortOpen(n.id)}
-		for id, ofNode := range addresses {
-			isOpen[id] = n.acceptsAtAny(ctx, ofNode)
+		select {
+		case <-ctx.Done():
+			return
+		case <-n.portsMayDiffer:
 		}
-		if before := n.openPorts.Swap(&isOpen); before == nil || !maps.Equal(*before, isOpen) {
-			n.invalidateView()
-		}
-	})
+	}
+}
+
+func (n *Node) probePorts(ctx context.Context, addresses map[cluster.NodeID][]string) {
+	// What is known of a port outlasts a restart of its Ollama, during which there is nothing to probe.
+	isOpen := map[cluster.NodeID]bool{n.id: n.isPortOpen(n.id)}
+	for id, ofNode := range addresses {
+		isOpen[id] = n.acceptsAtAny(ctx, ofNode)
+	}
+	if before := n.openPorts.Swap(&isOpen); before == nil || !maps.Equal(*before, isOpen) {
+		n.invalidateView()
+	}
 }
 
 // addressesToProbe returns the network addresses of this machine's running Ollama. It adds those of the members that run 0.10.0, because
@@ -54,8 +61,10 @@ func (n *Node) addressesToProbe() map[cluster.NodeID][]string {
 	v := n.View()
 	addresses := map[cluster.NodeID][]string{}
 	for _, other := range v.Nodes {
-		host := cluster.HostOf(other.P2PAddrs)
-		if !other.KnowsDevices() && other.Condition == cluster.Alive && host != "" {
+		if other.KnowsDevices() || other.Condition == cluster.Dead {
+			continue
+		}
+		if host := cluster.HostOf(other.P2PAddrs); host != "" {
 			addresses[other.ID] = []string{net.JoinHostPort(host, usualOllamaPort)}
 		}
 	}

@@ -18,6 +18,7 @@ import (
 // newView returns the builder of the View, the immutable snapshot of the cluster from which all decisions are made.
 func (n *Node) newView() *view.Builder {
 	n.viewChanged = make(chan struct{}, 1)
+	n.portsMayDiffer = make(chan struct{}, 1)
 	return view.New(view.Deps{
 		Log:    n.log,
 		Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers),
@@ -52,6 +53,7 @@ func (n *Node) viewPublished(urgent bool) {
 	n.activateOnChange()
 
 	periodic.Wake(n.viewChanged)
+	periodic.Wake(n.portsMayDiffer)
 	n.promptCache.Notify()
 	n.presence.Notify()
 	n.settings.Notify()
