@@ -29,7 +29,7 @@ var mayImport = map[string][]string{
 	"internal/netx/hostaddr":            {},
 	"internal/config/settings":          {"internal/api", "internal/cluster", "internal/config", "internal/lib/atomicfile"},
 	"internal/api":                      {"internal/cluster"},
-	"internal/access":                   {"internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
+	"internal/access":                   {"internal/netx/hostaddr", "internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
 	"internal/split":                    {"internal/cluster", "internal/engine", "internal/lib/rawjson"}, // a split model has an engine of its own
 	"internal/engine/runner":            {},
 	"internal/promptcache/delta":        {},
@@ -147,7 +147,7 @@ var mayImport = map[string][]string{
 		"internal/models/scoring", "internal/rerank",
 	},
 	"internal/models/manifest":     {"internal/cluster"},
-	"internal/models/registry":     {"internal/models/manifest"},
+	"internal/models/registry":     {"internal/models/manifest", "internal/netx/hostaddr"},
 	"internal/models/upstream":     {"internal/models/manifest"},
 	"internal/models/install":      {"internal/cluster", "internal/models/manifest"},
 	"internal/models/folder":       {"internal/models/manifest"},

@@ -82,10 +82,12 @@ try {
   await page.getByLabel('Unit').selectOption('MB')
   await page.getByRole('button', { name: 'Save', exact: true }).click()
   await page.locator('.rows > div', { hasText: 'Minimum free disk space' }).getByText('2 MB').waitFor()
-  for (const isManual of ['true', 'false']) {
-    const manual = page.getByRole('switch', { name: 'Manage models manually' })
-    await manual.click()
-    await expect(manual).toHaveAttribute('aria-checked', isManual)
+  for (const name of ['Manage models manually', 'Share models with devices']) {
+    for (const isOn of ['true', 'false']) {
+      const control = page.getByRole('switch', { name })
+      await control.click()
+      await expect(control).toHaveAttribute('aria-checked', isOn)
+    }
   }
 
   // An owner reserves a node, and gives it back.

@@ -22,6 +22,9 @@ func IsOfThisMachine(own []Address, ip netip.Addr) bool {
 	return ip.IsLoopback() || slices.ContainsFunc(own, func(a Address) bool {
 		// A container's bridge that somebody has connected to the LAN has other devices too.
 		leadsToContainers := a.Kind != LAN && (IsContainerBridge(a.Interface) || IsWSL(a.Interface))
-		return a.Addr() == ip || (leadsToContainers && !ip.IsLinkLocalUnicast() && a.Contains(ip))
+
+		// Every link has the same link-local network.
+		isOnLink := a.Contains(ip) && !ip.IsLinkLocalUnicast()
+		return a.Addr() == ip || (leadsToContainers && isOnLink)
 	})
 }
