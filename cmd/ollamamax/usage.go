@@ -22,18 +22,19 @@ func usageCommand() *cobra.Command {
 		return f.get(ctx, fmt.Sprintf("/api/v1/usage?days=%d&gains", days))
 	}
 
-	var gains *api.WeeklyGains
+	var list api.UsageList
 	printTable := func(w *tabwriter.Writer, l api.UsageList) {
-		gains = l.Gains
+		list = l
 		printUsage(w, l)
 	}
 	cmd := showCommand("usage", "Show requests and tokens by day, user, API key and model", noArgs, fetch, printTable)
 
-	// The gains go to standard error, so that a script which reads the table finds no other rows. They need a terminal there,
-	// because cron mails whatever a job writes to it.
+	// The quotas and the gains go to standard error, so that a script which reads the table finds no other rows. They need a terminal
+	// there, because cron mails whatever a job writes to it.
 	cmd.PostRun = func(cmd *cobra.Command, _ []string) {
 		if isTerminal(cmd.ErrOrStderr()) {
-			printGains(cmd.ErrOrStderr(), gains)
+			printQuotas(cmd.ErrOrStderr(), list.Quotas)
+			printGains(cmd.ErrOrStderr(), list.Gains)
 		}
 	}
 	cmd.Flags().Var((*intFlag)(&days), "days", "show this many `DAYS`, including today")
@@ -62,6 +63,20 @@ func printUsage(w *tabwriter.Writer, l api.UsageList) {
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t", u.Day, cmp.Or(u.User, u.Client, "-"), cmp.Or(u.Key, "-"), u.Model)
 		fmt.Fprintf(w, "%d\t%d\t%d\t%s", u.Requests, u.PromptTokens, u.OutputTokens, durationText(time.Duration(u.Took)))
 		endLine(u.ToFallback)
+	}
+}
+
+// printQuotas prints how much of each daily quota is used. The table cannot tell that: see api.Quota.
+func printQuotas(w io.Writer, quotas []api.Quota) {
+	if len(quotas) > 0 {
+		fmt.Fprintln(w, "\nDaily quotas, which reset at midnight UTC:")
+	}
+	for _, q := range quotas {
+		whose := "all keys"
+		if q.Key != "" {
+			whose = "key " + q.Key
+		}
+		fmt.Fprintf(w, "  %s, %s: %d of %s\n", q.User, whose, q.Used, q.Limit)
 	}
 }
 

@@ -23,15 +23,21 @@ import (
 func inviteCommand() *cobra.Command {
 	var request api.KeyRequest
 	var address string
+	var allowCloud bool
 	var cmd *cobra.Command
 	cmd = actionCommand("invite NAME", "Invite a user with a one-time link that creates their API key", 1, "one NAME",
 		func(ctx context.Context, c *api.Client, _ []string) (string, error) {
+			noFallback, err := chosenBar(cmd, request.NoFallback, allowCloud)
+			if err != nil {
+				return "", err
+			}
 			return invite(ctx, cmd, c, api.InvitationRequest{
 				User:       request.User,
 				Role:       request.Role,
 				Models:     request.Models,
 				Limits:     request.Limits,
-				NoFallback: request.NoFallback,
+				NoFallback: noFallback,
+				Expires:    request.Expires,
 				Priority:   request.Priority,
 				NoInherit:  request.NoInherit,
 				Address:    withScheme(address),
@@ -40,6 +46,9 @@ func inviteCommand() *cobra.Command {
 
 	takeUserName(cmd, &request.User)
 	keyFlags(cmd, &request)
+	allowCloudFlag(cmd, &allowCloud, " (default: only for operators and admins)")
+	cmd.Flags().StringVar(&request.Expires, "expires", "",
+		"when the user's API key expires: a `duration` from now, such as 30d (default: never); the link itself works for at most a day")
 	cmd.Flags().StringVar(&address, "address", "", "base `URL` of the link, such as that of a reverse proxy (default: a node's address)")
 	return cmd
 }
@@ -71,6 +80,13 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 		qrterminal.GenerateHalfBlock(invitation.Link, qrterminal.L, cmd.OutOrStdout())
 		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n",
 			invitation.User, invitation.ExpiresAt.Local().Format("Jan 2 15:04"))
+		if invitation.KeyExpiresAt != nil {
+			fmt.Fprintf(cmd.ErrOrStderr(), "Their API key expires on %s.\n", invitation.KeyExpiresAt.Local().Format("Jan 2 2006 15:04"))
+		}
+		if invitation.NoFallback {
+			fmt.Fprintf(cmd.ErrOrStderr(), "It includes neither Ollama's cloud nor fallback providers. "+
+				"To add them, run `ollamamax user change %s --allow-cloud`.\n", invitation.User)
+		}
 	}
 
 	printRestoredRights(cmd, invitation.User, invitation.Restored)
@@ -139,17 +155,31 @@ func printKeys(w *tabwriter.Writer, l api.Keys) {
 		if k.ExpiresAt != nil {
 			expires = k.ExpiresAt.Format(time.RFC3339)
 		}
+		if k.KeyExpiresAt != nil {
+			expires += " (its API key: " + k.KeyExpiresAt.Format(time.RFC3339) + ")"
+		}
 		models := cmp.Or(strings.Join(k.Models, ", "), "all")
 		created := k.CreatedAt.Format(time.RFC3339)
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, models, limitsText(k), created, expires)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n", k.ID, k.User, k.Role, k.Kind, models, limitsText(k, l), created, expires)
 	}
 }
 
-// limitsText returns a key's cell in the LIMITS column, such as "60/m, no fallback, low priority".
-func limitsText(k api.Key) string {
+// limitsText returns a key's cell in the LIMITS column, such as "60/m, 100/d (7 used), no fallback, low priority".
+func limitsText(k api.Key, list api.Keys) string {
+	used := func(key string, limit cluster.Limit) string {
+		i := slices.IndexFunc(list.Quotas, func(q api.Quota) bool { return q.User == k.User && q.Key == key && q.Limit == limit })
+		if i < 0 || list.Quotas[i].Used == 0 {
+			return ""
+		}
+		return fmt.Sprintf(" (%d used)", list.Quotas[i].Used)
+	}
+
 	var parts []string
 	for _, limit := range k.Limits {
-		parts = append(parts, limit.String())
+		parts = append(parts, limit.String()+used(k.ID, limit))
+	}
+	for _, limit := range list.UserLimits {
+		parts = append(parts, limit.String()+" per user"+used("", limit))
 	}
 	if k.NoFallback {
 		parts = append(parts, "no fallback")

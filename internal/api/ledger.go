@@ -1,6 +1,10 @@
 package api
 
-import "time"
+import (
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
 
 // Usage counts what one key used of one model on one day.
 type Usage struct {
@@ -19,11 +23,22 @@ type Usage struct {
 	Client string `json:"client,omitempty"`
 }
 
+// Quota says how much of a daily quota is used. It is the number by which the node refuses requests. Unlike Usage, it includes running
+// and failed requests, those through nodes that are offline, and those of a key before its rotation.
+type Quota struct {
+	User  string        `json:"user"`
+	Key   string        `json:"key,omitempty"` // "" for a quota that all keys of the user share
+	Limit cluster.Limit `json:"limit"`
+	Used  int64         `json:"used"`
+}
+
 // UsageList is the response of GET /api/v1/usage.
 type UsageList struct {
 	Usage []Usage `json:"usage"`
 	// Missing has the names of the nodes that did not respond.
 	Missing []string `json:"missing"`
+	// Quotas has the daily quotas of all users and their keys.
+	Quotas []Quota `json:"quotas,omitempty"`
 	// Gains is set only with ?gains.
 	Gains *WeeklyGains `json:"gains,omitempty"`
 }

@@ -23,7 +23,7 @@ type KeyRequest struct {
 	Priority string `json:"priority,omitempty"`
 	// NoInherit turns off inheritance. Without it, fields that are left out default to the restrictions of the user's other keys.
 	NoInherit bool `json:"no_inherit,omitempty"`
-	// Expires is a duration such as 90d. If it is empty, the key does not expire.
+	// Expires is a duration such as 90d. If it is empty or "never", the key does not expire.
 	Expires string `json:"expires,omitempty"`
 	// PublicKey is the line in an SSH .pub file. Without it, the response has a new secret.
 	PublicKey string `json:"public_key,omitempty"`
@@ -39,7 +39,9 @@ type Key struct {
 	Limits    []cluster.Limit  `json:"limits"`
 	CreatedAt time.Time        `json:"created_at"`
 	ExpiresAt *time.Time       `json:"expires_at,omitempty"`
-	// NoFallback says that no request with this key goes to a fallback provider.
+	// KeyExpiresAt is when the key expires for which an invitation is exchanged. ExpiresAt is the end of its link.
+	KeyExpiresAt *time.Time `json:"key_expires_at,omitempty"`
+	// NoFallback says that no request with this key goes to a fallback provider or to Ollama's cloud.
 	NoFallback bool `json:"no_reserve,omitempty"`
 	// Priority is high or low, or empty for normal.
 	Priority string `json:"priority,omitempty"`
@@ -56,6 +58,10 @@ type Key struct {
 // Keys is the response of GET /api/v1/keys.
 type Keys struct {
 	Keys []Key `json:"keys"`
+	// Quotas has the daily quotas of these keys and of their users.
+	Quotas []Quota `json:"quotas,omitempty"`
+	// UserLimits are the limits that each user has across all of their keys, from the setting access.limits.person.
+	UserLimits []cluster.Limit `json:"user_limits,omitempty"`
 }
 
 // User is a user of the cluster. Role is the highest role of the user's keys. A user from a backup has no keys at first.
@@ -89,13 +95,16 @@ type Users struct {
 // InvitationRequest is the body of POST /api/v1/invitations.
 type InvitationRequest struct {
 	User string `json:"user"`
-	// Role, Models, Limits, Priority and NoFallback are for the key that the user gets, as in KeyRequest.
-	Role       string          `json:"role,omitempty"`
-	Models     []string        `json:"models,omitempty"`
-	Limits     []cluster.Limit `json:"limits,omitempty"`
-	Priority   string          `json:"priority,omitempty"`
-	NoFallback bool            `json:"no_reserve,omitempty"`
-	NoInherit  bool            `json:"no_inherit,omitempty"`
+	// Role, Models, Limits, Priority and Expires are for the key that the user gets, as in KeyRequest.
+	Role      string          `json:"role,omitempty"`
+	Models    []string        `json:"models,omitempty"`
+	Limits    []cluster.Limit `json:"limits,omitempty"`
+	Priority  string          `json:"priority,omitempty"`
+	NoInherit bool            `json:"no_inherit,omitempty"`
+	// Expires counts from now. The link works for a day, or until then if that is sooner.
+	Expires string `json:"expires,omitempty"`
+	// NoFallback is as in KeyRequest, but defaults to true for a guest: a viewer or a user. false also lifts an inherited bar.
+	NoFallback *bool `json:"no_reserve,omitempty"`
 	// Address is the URL with which the link begins, such as that of a proxy. It defaults to the address of a node.
 	Address string `json:"address,omitempty"`
 }
@@ -108,6 +117,9 @@ type Invitation struct {
 	Inherited string    `json:"inherited,omitempty"`  // as in Key
 	Link      string    `json:"link"`
 	ExpiresAt time.Time `json:"expires_at"`
+	// KeyExpiresAt and NoFallback are as in Key.
+	KeyExpiresAt *time.Time `json:"key_expires_at,omitempty"`
+	NoFallback   bool       `json:"no_reserve,omitempty"`
 	// QR has the rows of the link's QR code, with "1" for each black square and "0" for each white one.
 	QR []string `json:"qr,omitempty"`
 }

@@ -132,7 +132,7 @@ func ParseLimits(text string) (all []Limit, err error) {
 // CheckLimits returns an error if two limits count the same thing over the same period.
 func CheckLimits(all []Limit) error {
 	for i, l := range all {
-		if slices.ContainsFunc(all[:i], func(o Limit) bool { return o.Of == l.Of && o.Per == l.Per }) {
+		if slices.ContainsFunc(all[:i], func(o Limit) bool { return o.Kind() == l.Kind() }) {
 			return fmt.Errorf("there are two limits of the same kind as %s: keep only one", l)
 		}
 	}

@@ -21,6 +21,15 @@ func (c Command) namesSources() bool {
 	return false
 }
 
+// expiryFormat is the first StateFormat with Key.KeyExpiresAt and ChangeRights.ExpiresAt.
+const expiryFormat = 14
+
+// setsExpiry reports whether a command has an expiry that 0.10.0 does not know. It cannot do without it, because the key would never end.
+func (c Command) setsExpiry() bool {
+	ofInvitation := c.CreateKey != nil && !c.CreateKey.Key.KeyExpiresAt.IsZero()
+	return ofInvitation || (c.ChangeRights != nil && c.ChangeRights.ExpiresAt != nil)
+}
+
 // ForPreviousRelease returns a command without the fields that 0.10.0 does not know, if it can do without them. The leader finds the
 // sources of such models after the upgrade: see View.FindSource.
 func (c Command) ForPreviousRelease() Command {

@@ -18,6 +18,8 @@ type ChangeRights struct {
 	NoFallback *bool     `json:"no_reserve,omitempty"`
 	Limits     *[]Limit  `json:"limits,omitempty"`
 	Priority   *Priority `json:"priority,omitempty"`
+	// ExpiresAt is as in Key.WithExpiry. It needs an ID, because for a user it would bring back the keys that rotations have ended.
+	ExpiresAt *time.Time `json:"expires_at,omitempty"`
 
 	// KeepAdministrator refuses the change if no key could manage users afterwards.
 	KeepAdministrator bool `json:"keep_administrator,omitempty"`
@@ -31,6 +33,9 @@ func (c *ChangeRights) malformed() string {
 	namesExactlyOne := (c.ID == "") != (c.User == "")
 	if !namesExactlyOne || len(c.ID)+len(c.User) > maxIDLength {
 		return "it must name either a key or a user"
+	}
+	if c.ExpiresAt != nil && (c.ID == "" || !validExpiry(*c.ExpiresAt)) {
+		return "the expiry is out of range, or not for one key"
 	}
 
 	// The new rights are well-formed if a valid user stays valid with them.
@@ -86,6 +91,9 @@ func (s *State) changeRights(c *ChangeRights, at time.Time) (*State, error) {
 			k.Models = rights.Models
 			k.Limits = rights.Limits
 			k.Priority = rights.Priority
+			if c.ExpiresAt != nil {
+				k = k.WithExpiry(*c.ExpiresAt)
+			}
 			next.Keys[id] = k
 			changed = append(changed, rights)
 		}
@@ -147,6 +155,13 @@ func (c *ChangeRights) String() string {
 			parts = append(parts, "no fallback")
 		} else {
 			parts = append(parts, "fallback allowed")
+		}
+	}
+	if c.ExpiresAt != nil {
+		if c.ExpiresAt.IsZero() {
+			parts = append(parts, "no expiry")
+		} else {
+			parts = append(parts, "expires on "+c.ExpiresAt.Format(time.DateOnly))
 		}
 	}
 

@@ -28,9 +28,10 @@ func TestWhatComesFromABarredKeyIsBarred(t *testing.T) {
 			body           string
 			byBarred, want bool
 		}{
-			{`{"user":"ann"}`, false, false},
-			{`{"user":"ann","no_reserve":true}`, false, true},
-			{`{"user":"ann"}`, true, true},
+			{`{"user":"ann","role":"operator"}`, false, false},
+			{`{"user":"ann","role":"operator","no_reserve":true}`, false, true},
+			{`{"user":"ann","role":"operator"}`, true, true},
+			{`{"user":"ann","no_reserve":false}`, true, true},
 			{`{"user":"back","models":["llama*"]}`, false, true},
 		} {
 			ctx := cluster.WithCaller(t.Context(), cluster.Caller{Role: cluster.RoleAdministrator, NoFallback: tc.byBarred})

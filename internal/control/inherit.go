@@ -12,8 +12,8 @@ import (
 
 // withInheritedRights fills in what a request for a new key leaves out, with the restrictions of the user's existing key. Privileges,
 // such as a higher role or priority, are never inherited. It also returns a description of the resulting rights, or "" if nothing was
-// inherited.
-func (c *Control) withInheritedRights(request api.KeyRequest) (api.KeyRequest, string) {
+// inherited. liftsBar says that the request asks for access to fallback providers.
+func (c *Control) withInheritedRights(request api.KeyRequest, liftsBar bool) (api.KeyRequest, string) {
 	from, found := c.mainKey(strings.ToLower(request.User))
 	if !found || request.NoInherit {
 		return request, ""
@@ -29,15 +29,15 @@ func (c *Control) withInheritedRights(request api.KeyRequest) (api.KeyRequest, s
 		request.Models = models
 		inherits = true
 	}
-	if request.Limits == nil && len(from.Limits) > 0 {
-		request.Limits = from.Limits
+	if limits := inheritLimits(request.Limits, from.Limits); len(limits) > len(request.Limits) {
+		request.Limits = limits
 		inherits = true
 	}
 	if request.Priority == "" && from.Priority == cluster.Low {
 		request.Priority = from.Priority.String()
 		inherits = true
 	}
-	if !request.NoFallback && noFallback {
+	if !request.NoFallback && noFallback && !liftsBar {
 		request.NoFallback = true
 		inherits = true
 	}

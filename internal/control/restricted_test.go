@@ -148,6 +148,7 @@ func newTalkative() *talkative {
 			return list, nil
 		},
 		History:  func(ctx, history.Query) api.History { return api.History{Entries: both[api.HistoryEntry]()} },
+		Meter:    noMeter{},
 		Usage:    func(ctx, int) ([]api.Usage, []string) { return both[api.Usage](), nil },
 		Audit:    func(ctx, bool) ([]api.AuditEntry, []string) { return both[api.AuditEntry](), nil },
 		Plans:    func(ctx) ([]api.Plan, error) { return both[api.Plan](), nil },

@@ -51,6 +51,7 @@ func newKeyring(t *testing.T) *keyring {
 		WakeVoters: func(context.Context) {}, CatchUp: func(context.Context) error { return nil },
 		Reachable: func() []string { return nil },
 		Apply:     apply,
+		Meter:     noMeter{},
 		ApplyBoth: func(ctx context.Context, first, second cluster.Command) error {
 			if err := apply(ctx, first); err != nil {
 				return err
@@ -64,6 +65,12 @@ func newKeyring(t *testing.T) *keyring {
 	}).Register(k.mux)
 	return k
 }
+
+// noMeter is the meter of a node without quotas.
+type noMeter struct{}
+
+func (noMeter) Quotas([]cluster.Key) []api.Quota { return nil }
+func (noMeter) UserLimits() []cluster.Limit      { return nil }
 
 func (k *keyring) ask(t *testing.T, who cluster.Caller, route, body string) (int, string) {
 	method, path, _ := strings.Cut(route, " ")
@@ -100,6 +107,15 @@ func TestARefusedChangeOfRightsChangesNothing(t *testing.T) {
 		{path: "users/ann", body: `{"limits":["1/m","2/m"]}`, status: 400, says: "two limits"},
 		{path: "users/ann", body: `{"models":["!reserve"]}`, status: 400, says: "pattern"},
 		{path: "users/ann", body: `{"no_reserve":true,"models":[` + strings.Repeat(`"m",`, 99) + `"m"]}`, status: 400, says: "give fewer"},
+		{path: "users/ann", body: `{"set_limits":["1/m","2/m"]}`, status: 400, says: "two limits"},
+		{path: "users/ann", body: `{"set_limits":["1/m"],"limits":[]}`, status: 400, says: "either"},
+		{path: "users/ann", body: `{"set_limits":["1/m"],"remove_limits":["requests/m"]}`, status: 400, says: "both set and removed"},
+		{path: "users/ann", body: `{"remove_limits":["tokens"]}`, status: 400, says: "tokens/d"},
+		{path: "users/ann", body: `{"remove_limits":[""]}`, status: 400, says: "tokens/d"},
+		{path: "users/ann", body: `{"expires":"1d"}`, status: 400, says: "one API key"},
+		{path: "keys/" + idOf("llama"), body: `{"expires":""}`, status: 400, says: "a duration"},
+		{path: "keys/" + idOf("llama"), body: `{"expires":"-1d"}`, status: 400, says: "a duration"},
+		{path: "users/eve", body: `{"set_limits":["1/m"]}`, status: 404, says: "no user named eve"},
 		{path: "users/eve", body: `{"role":"user"}`, status: 404, says: "no user named eve"},
 		{path: "keys/" + secret, body: `{"role":"user"}`, status: 400, says: "not the id"},
 		{who: cluster.Caller{NoFallback: true}, path: "users/ann", body: `{"no_reserve":false}`, status: 403, says: "without access to fallback providers"},

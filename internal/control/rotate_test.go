@@ -14,17 +14,24 @@ func TestANewKeyInheritsRestrictionsButNoPrivileges(t *testing.T) {
 	const narrow = `{"role":"viewer","models":["a"],"limits":["2/d"],"priority":"low","no_reserve":true}`
 	for _, row := range []struct{ user, flags, want string }{
 		{narrow, ``, `["viewer",["a"],["2/d"],"low",true]`},
-		{narrow, `,"role":"user","limits":["9/m"],"priority":"normal"`, `["user",["a"],["9/m"],true]`},
+		{narrow, `,"role":"user","limits":["9/m"],"priority":"normal"`, `["user",["a"],["2/d","9/m"],true]`},
+		{narrow, `,"limits":["9/d"]`, `["viewer",["a"],["9/d"],"low",true]`},
 		{narrow, `,"role":"admin"`, `["administrator",[],["2/d"],"low",true]`},
 		{narrow, `,"no_inherit":true`, `["user",[],[]]`},
 		{`{"role":"admin","priority":"high"}`, ``, `["user",[],[]]`},
 	} {
 		for route, more := range map[string]string{"keys": "", "invitations": `,"address":"https://example.org"`} {
+			// A guest's invitation is barred from fallback providers without inheriting that.
+			want := row.want
+			if route == "invitations" && !strings.HasSuffix(want, "true]") {
+				want = strings.TrimSuffix(want, "]") + ",true]"
+			}
+
 			k := newKeyring(t)
 			k.ask(t, cluster.Caller{}, "PATCH /api/v1/users/bob", row.user)
 			k.ask(t, cluster.Caller{}, "POST /api/v1/"+route, `{"user":"Bob"`+row.flags+more+`}`)
 			_, list := k.ask(t, cluster.Caller{}, "GET /api/v1/keys", "")
-			if got := gjson.Get(list, "keys.4.[role,models,limits,priority,no_reserve]").Raw; got != row.want {
+			if got := gjson.Get(list, "keys.4.[role,models,limits,priority,no_reserve]").Raw; got != want {
 				t.Errorf("%s, %+v: got %s", route, row, got)
 			}
 		}

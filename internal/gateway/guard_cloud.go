@@ -17,7 +17,7 @@ var (
 	errCloudModel = &refusal{
 		status: http.StatusForbidden,
 		message: "this request must stay inside the cluster, because of its API key " +
-			"(--no-fallback) or its X-Fallback header, but its model is a cloud model: use a model that runs on a node",
+			"(--no-fallback) or its X-Fallback header, but its model is a cloud model: use a model that runs on a node, or ask an admin",
 	}
 	errSeveralModels = &refusal{
 		status: http.StatusForbidden,
@@ -27,7 +27,7 @@ var (
 	errOutsideRoute = &refusal{
 		status: http.StatusForbidden,
 		message: "this API key's requests must stay inside the cluster " +
-			"(--no-fallback), but Ollama may send this one to ollama.com: use another key",
+			"(--no-fallback), but Ollama may send this one to ollama.com: use another key, or ask an admin",
 	}
 )
 

@@ -1,14 +1,18 @@
 package ledger
 
 import (
+	"cmp"
 	"maps"
+	"math"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// A holder is an API key, a user or a client address that has limits. Each node keeps an account for each holder, with what the holder
-// has used through this node, and what the other nodes have reported in their messages.
+// A holder is an API key, a user or a client address. Each node keeps an account for each holder, with what the holder has used through
+// this node, and what the other nodes have reported in their messages. It does so also for a holder without limits, because a quota
+// that is set later counts the whole day.
 
 // Counts says how much a holder of limits has used through one node.
 type Counts struct {
@@ -36,6 +40,8 @@ type account struct {
 	usedAt  time.Time // last use through this node
 	changed bool      // since the last message to the other nodes
 	sentAt  time.Time // when that message was sent
+
+	leftDays map[cluster.NodeID]Counts // of the day that each node has last left
 
 	open      map[string]Stage     // see Counts.Open
 	handovers map[string]*handover // by the response's id
@@ -70,8 +76,6 @@ const (
 	convergenceRate = 0.2
 )
 
-func dayOf(at time.Time) int64 { return at.Unix() / int64(cluster.PerDay/time.Second) }
-
 // newBucket returns a full bucket. Each node has one for the same limit, so a bucket for requests is small: together the nodes admit at
 // most a few seconds' worth at once. A bucket for tokens is larger, because one prompt can use many.
 func newBucket(l cluster.Limit, now time.Time) *bucket {
@@ -102,6 +106,7 @@ func (l *Ledger) account(name string, now time.Time) *account {
 		a = &account{
 			others:    map[cluster.NodeID]message{},
 			buckets:   map[cluster.Limited]*bucket{},
+			leftDays:  map[cluster.NodeID]Counts{},
 			open:      map[string]Stage{},
 			handovers: map[string]*handover{},
 		}
@@ -109,24 +114,20 @@ func (l *Ledger) account(name string, now time.Time) *account {
 	}
 
 	// Every change of an account begins with this call.
-	l.unsaved.Store(true)
-
-	if today := dayOf(now); a.own.Day != today {
-		a.own = Counts{Day: today, Running: a.own.Running, NewRequests: a.own.NewRequests, NewTokens: a.own.NewTokens}
+	if l.isShared(name) {
+		l.unsaved.Store(true)
 	}
+
+	a.turnTo(dayOf(now))
 	return a
 }
 
-// sum returns the holder's use of today over all nodes.
-func (a *account) sum(now time.Time) Counts {
-	total := a.own
+// running returns the number of the holder's running prompts over all nodes.
+func (a *account) running(now time.Time) int64 {
+	total := a.own.Running
 	for _, other := range a.others {
-		if other.Day == total.Day {
-			total.Requests += other.Requests
-			total.Tokens += other.Tokens
-		}
 		if now.Sub(other.at) < 3*resendRunningEvery {
-			total.Running += other.Running
+			total += other.Running
 		}
 	}
 	return total
@@ -135,20 +136,15 @@ func (a *account) sum(now time.Time) Counts {
 // quota returns what is left of a limit, and how long a new prompt must wait behind the given number of waiting prompts.
 func (a *account) quota(limit cluster.Limit, ahead int, now time.Time) (q cluster.Quota, wait time.Duration) {
 	q.Limit = limit
-	sum := a.sum(now)
 
 	switch {
 	case limit.Of == cluster.LimitedStreams:
-		q.Remaining = limit.Count - sum.Running
+		q.Remaining = limit.Count - a.running(now)
 		q.Reset = time.Second
 
 	case limit.Per == cluster.PerDay:
-		used := sum.Requests
-		if limit.Of == cluster.LimitedTokens {
-			used = sum.Tokens
-		}
 		midnight := now.Truncate(cluster.PerDay).Add(cluster.PerDay)
-		q.Remaining = limit.Count - used
+		q.Remaining = limit.Count - a.usedToday(limit.Of, now)
 		q.Reset = midnight.Sub(now)
 
 	default:
@@ -159,7 +155,10 @@ func (a *account) quota(limit cluster.Limit, ahead int, now time.Time) (q cluste
 			wait = max(wait, time.Millisecond)
 		}
 		q.Remaining = int64(max(0, b.level))
-		q.Reset = wait
+
+		// Without a wait, Remaining grows when the level reaches the next whole number. That stays true once this prompt is counted.
+		untilNext := (math.Floor(b.level) + 1 - b.level) / b.rate
+		q.Reset = cmp.Or(wait, max(time.Duration(untilNext*float64(time.Second)), time.Millisecond))
 
 		// The limit does not count as used up if a short wait makes room for the prompt.
 		if wait > 0 && wait <= maxWait {
@@ -180,6 +179,15 @@ func (a *account) bucketFor(limit cluster.Limit, now time.Time) *bucket {
 	return b
 }
 
+// dropBuckets drops the buckets of the limits that were removed, so that the use without them does not pile up as a debt.
+func (a *account) dropBuckets(limits []cluster.Limit) {
+	for kind := range a.buckets {
+		if !slices.ContainsFunc(limits, func(l cluster.Limit) bool { return l.Of == kind && l.Per == time.Minute }) {
+			delete(a.buckets, kind)
+		}
+	}
+}
+
 // admit admits a prompt, and returns what is left of the limit that is nearest to being used up. It returns an error if a limit is used
 // up. If wait is above 0, the prompt is not admitted yet: call it again after this time, with the deadline of its wait.
 // The first call has a zero deadline.
@@ -191,6 +199,7 @@ func (l *Ledger) admit(holders []holder, deadline, now time.Time) (nearest clust
 	hasWaited := !deadline.IsZero()
 	for _, h := range holders {
 		a := l.account(h.account, now)
+		a.dropBuckets(h.limits)
 		ahead := a.waiting
 		if hasWaited {
 			ahead = 0
@@ -270,6 +279,13 @@ func (l *Ledger) changes(now time.Time) map[string]Counts {
 
 	all := map[string]Counts{}
 	for name, a := range l.accounts {
+		a.turnTo(dayOf(now))
+		if !l.isShared(name) {
+			a.own.NewRequests = 0
+			a.own.NewTokens = 0
+			continue
+		}
+
 		sinceSent := now.Sub(a.sentAt)
 		runningIsDue := a.own.Running > 0 && sinceSent >= resendRunningEvery
 		totalsAreDue := a.own.Requests > 0 && sinceSent >= resendTotalsEvery
@@ -300,7 +316,8 @@ func (l *Ledger) totals(now time.Time) map[string]Counts {
 
 	all := map[string]Counts{}
 	for name, a := range l.accounts {
-		if own := a.own; own.Day == dayOf(now) && own.Requests+own.Tokens+own.Running > 0 {
+		a.turnTo(dayOf(now))
+		if own := a.own; l.isShared(name) && own.Requests+own.Tokens+own.Running > 0 {
 			all[name] = a.withResponses(Counts{Day: own.Day, Requests: own.Requests, Tokens: own.Tokens, Running: own.Running})
 		}
 	}
@@ -327,6 +344,7 @@ func (l *Ledger) Receive(from cluster.NodeID, counts map[string]Counts) {
 
 		// The map is copied, because forget deletes from it.
 		c.Open = maps.Clone(c.Open)
+		a.leaveDay(from, a.others[from].Counts, c.Day)
 		a.others[from] = message{c, now}
 	}
 }
@@ -334,8 +352,10 @@ func (l *Ledger) Receive(from cluster.NodeID, counts map[string]Counts) {
 // syncBucket applies another node's message to one bucket. usedThere and usedHere are what was used through that node and through this
 // one since their last messages.
 func (a *account) syncBucket(kind cluster.Limited, theirLevels map[cluster.Limited]float64, usedThere, usedHere int64, now time.Time) {
+	// A node without the bucket has admitted its prompts without that limit.
 	b := a.buckets[kind]
-	if b == nil {
+	level, isLimitedThere := theirLevels[kind]
+	if b == nil || !isLimitedThere {
 		return
 	}
 	b.fill(now)
@@ -343,7 +363,5 @@ func (a *account) syncBucket(kind cluster.Limited, theirLevels map[cluster.Limit
 
 	// Move the level towards the other node's. Otherwise the levels drift apart, and the node with the lowest level admits nothing.
 	// The other node does not know yet what was used here.
-	if level, has := theirLevels[kind]; has {
-		b.level += (level - float64(usedHere) - b.level) * convergenceRate
-	}
+	b.level += (level - float64(usedHere) - b.level) * convergenceRate
 }

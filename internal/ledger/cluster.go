@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	usedPath  = "/internal/used"  // POST what callers with limits have used through the sender
+	usedPath  = "/internal/used"  // POST what callers have used through the sender
 	usagePath = "/internal/usage" // GET who used what through the node; ?days=N
 	auditPath = "/internal/audit" // GET who changed what through the node; with ?refused, who was refused
 )
@@ -35,7 +35,7 @@ type Cluster struct {
 // little.
 const broadcastTimeout = 2 * time.Second
 
-// Run runs the node's ledger until ctx ends, and tells all other nodes what users with limits have used here.
+// Run runs the node's ledger until ctx ends, and tells all other nodes what callers have used here.
 func (c Cluster) Run(ctx context.Context) {
 	var informed []nodeRun
 	c.Own.Run(ctx, func(changes map[string]Counts) { informed = c.broadcast(ctx, changes, informed) })

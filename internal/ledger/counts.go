@@ -33,14 +33,10 @@ func (d daily) equal(other daily) bool {
 	return sameOwn && maps.Equal(d.Others, other.Others) && maps.Equal(d.Open, other.Open)
 }
 
-// useOn returns what the holder has used on a day, through each node.
+// useOn returns what the holder has used on a day, through each node. It turns the account to that day.
 func (a *account) useOn(day int64) daily {
-	d := daily{Day: day, Open: maps.Clone(a.open)}
-	if a.own.Day == day {
-		d.Requests = a.own.Requests
-		d.Tokens = a.own.Tokens
-	}
-
+	a.turnTo(day)
+	d := daily{Day: day, Requests: a.own.Requests, Tokens: a.own.Tokens, Open: maps.Clone(a.open)}
 	for id, other := range a.others {
 		if other.Day != day {
 			continue
@@ -101,12 +97,18 @@ func (l *Ledger) loadCounts(now time.Time) {
 	}
 
 	for name, d := range l.saved {
-		if d.Day != dayOf(now) {
+		a := l.account(name, now)
+		for id, u := range d.Others {
+			a.others[id] = message{Counts: Counts{Day: d.Day, Requests: u.Requests, Tokens: u.Tokens}}
+		}
+
+		// The clock may be wrong for a while after a start, so the counts of another day are kept too.
+		if d.Day != a.own.Day {
+			a.leaveDay(thisNode, Counts{Day: d.Day, Requests: d.Requests, Tokens: d.Tokens}, a.own.Day)
 			continue
 		}
 
 		// The usage files have the higher counts if an older version has run in between.
-		a := l.account(name, now)
 		a.own.Requests = max(a.own.Requests, d.Requests)
 		a.own.Tokens = max(a.own.Tokens, d.Tokens)
 		a.changed = true
@@ -114,9 +116,6 @@ func (l *Ledger) loadCounts(now time.Time) {
 		// This node's last run is treated like a lost node, so that its interrupted responses can be taken over.
 		if len(d.Open) > 0 {
 			a.others[lastRun] = message{Counts: Counts{Open: maps.Clone(d.Open)}, at: now}
-		}
-		for id, u := range d.Others {
-			a.others[id] = message{Counts: Counts{Day: d.Day, Requests: u.Requests, Tokens: u.Tokens}}
 		}
 	}
 }

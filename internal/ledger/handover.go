@@ -12,7 +12,7 @@ import (
 // client's word is not enough for that. So nodes tell each other their open responses, and a node takes one over only from a node that it
 // has lost itself. A client that merely disconnects gets no handover.
 //
-// A response is recorded in the accounts of all holders of its limits, such as its API key and its user. So a look-up needs only the first.
+// A response is recorded in the accounts of all its holders, such as its API key and its user. So a look-up needs only the first.
 
 // Stage is how far an open response has come.
 type Stage string

@@ -77,7 +77,9 @@ func TestALostResponseIsTakenOverOnce(t *testing.T) {
 			if got := generates(next, alice, 20); got != tc.free {
 				t.Errorf("%s: served is %v", name, got)
 			}
-			if sum := b.accounts["key k"].sum(time.Now()); tc.free && [3]int64{sum.Requests, sum.Tokens, sum.Running} != [3]int64{1, 120, 0} {
+			key, now := b.accounts["key k"], time.Now()
+			sum := [3]int64{key.usedToday(cluster.LimitedRequests, now), key.usedToday(cluster.LimitedTokens, now), key.running(now)}
+			if tc.free && sum != [3]int64{1, 120, 0} {
 				t.Errorf("%s: counted %+v", name, sum)
 			}
 		})

@@ -1,6 +1,6 @@
 // Package ledger counts what users use, enforces their limits, and records who changed what.
 //
-// Each node records the requests that it gets from clients. Twice a second, the nodes tell each other how much callers with limits have
+// Each node records the requests that it gets from clients. Twice a second, the nodes tell each other how much their callers have
 // used, so a limit holds for the whole cluster. The nodes do not use Raft for this, so requests at several nodes in the same half second
 // can exceed a limit a little.
 //
@@ -83,7 +83,7 @@ const saveEvery = time.Minute
 // broadcastEvery is how often the other nodes get the changed counts.
 const broadcastEvery = 500 * time.Millisecond
 
-// Run saves the usage until ctx ends. It calls broadcast twice a second with the changed counts of callers with limits, which may be none.
+// Run saves the usage until ctx ends. It calls broadcast twice a second with the changed counts, which may be none.
 func (l *Ledger) Run(ctx context.Context, broadcast func(map[string]Counts)) {
 	broadcastTick := periodic.NewTicker(ctx, broadcastEvery)
 	defer broadcastTick.Stop()
@@ -124,10 +124,6 @@ func (l *Ledger) saveAll() {
 // the caller must call End.
 func (l *Ledger) Begin(ctx context.Context, c cluster.Caller, address string) (cluster.Quota, error) {
 	holders := l.holders(c, address)
-	if len(holders) == 0 {
-		return cluster.Quota{}, nil
-	}
-
 	quota, wait, err := l.admit(holders, time.Time{}, time.Now())
 	if wait == 0 {
 		return quota, err
@@ -156,7 +152,7 @@ func (l *Ledger) Begin(ctx context.Context, c cluster.Caller, address string) (c
 // tokens while it waited. Check returns how long the prompt must wait, at most maxWait, or a *cluster.LimitError.
 func (l *Ledger) Check(c cluster.Caller, address string) (wait time.Duration, err error) {
 	holders := l.holders(c, address)
-	if len(holders) == 0 {
+	if !slices.ContainsFunc(holders, holder.hasLimits) {
 		return 0, nil
 	}
 
@@ -183,10 +179,7 @@ func (l *Ledger) Check(c cluster.Caller, address string) (wait time.Duration, er
 // End counts what a prompt has used, after Begin has admitted it. model is "" if no engine has worked on it.
 func (l *Ledger) End(c cluster.Caller, address, model string, spent cluster.Spent) {
 	now := time.Now()
-	holders := l.addFormerHolders(l.holders(c, address), c, address)
-	if len(holders) > 0 {
-		l.settle(holders, spent.PromptTokens+spent.OutputTokens, now)
-	}
+	l.settle(l.holders(c, address), spent.PromptTokens+spent.OutputTokens, now)
 	if model != "" {
 		l.addUsage(c, address, model, spent, now)
 	}
@@ -197,54 +190,8 @@ func (l *Ledger) End(c cluster.Caller, address, model string, spent cluster.Spen
 	}
 }
 
-// holder is a key, a user or an address with limits.
-type holder struct {
-	account string // its key in Ledger.accounts
-	who     string // its name in error messages
-	limits  []cluster.Limit
-}
-
 // Configure replaces the limits. They must be valid. Earlier use still counts.
 func (l *Ledger) Configure(cfg Config) { l.config.Store(&cfg) }
-
-// holders returns the holders of all limits that apply to a caller.
-func (l *Ledger) holders(c cluster.Caller, address string) (all []holder) {
-	cfg := l.config.Load()
-	if len(c.Limits) > 0 {
-		all = append(all, holder{account: "key " + c.Key, who: "this API key of " + c.User, limits: c.Limits})
-	}
-	if c.User != "" && len(cfg.User) > 0 {
-		all = append(all, holder{account: "user " + c.User, who: c.User, limits: cfg.User})
-	}
-	if c.Key == "" && len(cfg.Address) > 0 {
-		// All IPv6 addresses of a /64 network share one account.
-		address = cluster.RateLimitAddress(address)
-		all = append(all, holder{account: "address " + address, who: "the client at " + address, limits: cfg.Address})
-	}
-	return all
-}
-
-// addFormerHolders adds a caller's accounts that still have running prompts, though Configure has removed their limits.
-func (l *Ledger) addFormerHolders(all []holder, c cluster.Caller, address string) []holder {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if len(l.accounts) == 0 {
-		return all
-	}
-
-	names := []string{"user " + c.User}
-	if c.Key == "" {
-		names = append(names, "address "+cluster.RateLimitAddress(address))
-	}
-	for _, name := range names {
-		a := l.accounts[name]
-		listed := slices.ContainsFunc(all, func(h holder) bool { return h.account == name })
-		if !listed && a != nil && a.own.Running > 0 {
-			all = append(all, holder{account: name})
-		}
-	}
-	return all
-}
 
 // Validate returns an error that tells an operator what is wrong with the configuration.
 func (c Config) Validate() error {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -25,10 +26,17 @@ type Response struct {
 // Begin is Ledger.Begin. It returns no quota for a prompt that does not count.
 func (r *Response) Begin(ctx context.Context, c cluster.Caller, address string) (quota cluster.Quota, err error) {
 	l := r.ledger
-	r.holders = l.holders(c, address)
-	if len(r.holders) == 0 {
-		return quota, nil
+	holders := l.holders(c, address)
+
+	// A handover first asks whether a node is lost. A caller without limits is spared that delay.
+	limited := slices.IndexFunc(holders, holder.hasLimits)
+	if limited < 0 {
+		return l.Begin(ctx, c, address)
 	}
+
+	// Responses are looked up in the first account, and 0.10.0 records them only in accounts with limits.
+	holders[0], holders[limited] = holders[limited], holders[0]
+	r.holders = holders
 
 	sum := sha256.Sum256([]byte(c.Key + " " + r.name))
 	r.id = hex.EncodeToString(sum[:12])

@@ -182,7 +182,7 @@ func (l *Ledger) loadUsage(now time.Time) {
 			continue
 		}
 
-		for _, name := range []string{"key " + row.key, "user " + row.user} {
+		for _, name := range []string{keyPrefix + row.key, userPrefix + row.user} {
 			a := l.account(name, now)
 			a.own.Requests += t.requests
 			a.own.Tokens += t.PromptTokens + t.OutputTokens
