@@ -13,6 +13,7 @@ const { node, proxy, admin, hostile, engine, reserve, deskFile, deskProcess, fre
 const site = proxy.replace('127.0.0.1', 'ai.example') + '/ai'
 const browser = await launch('--no-proxy-server', '--host-resolver-rules=MAP ai.example 127.0.0.1')
 const wide = { width: 1280, height: 900 }, narrow = { width: 390, height: 844 }
+const cloud = 'Allow Ollama’s cloud and fallback providers'
 /** @type {string[]} */
 const problems = []
 
@@ -89,7 +90,16 @@ async function invite(page) {
   await answer(page, 'Invite')
   await sees(page, `"${hostile}" is not a valid name`, 'dialog')
   await fill(page, 'Name', 'ines')
+  await expect(page.getByLabel(cloud)).not.toBeChecked()
+  await page.getByLabel('Role').selectOption('operator')
+  await expect(page.getByLabel(cloud)).toBeChecked()
+  await page.getByLabel('Role').selectOption('user')
+  await page.getByLabel('The API key expires').selectOption('30d')
+  await sees(page, "ollamamax invite ines --limit '500000 tokens/d' --expires 30d", 'dialog')
+  await checkBoth(page, 'invite')
   await answer(page, 'Invite')
+  await sees(page, 'its API key expires', '.people')
+  await sees(page, 'no cloud models or fallback providers', '.people')
   await page.getByRole('img', { name: 'The link as a QR code' }).waitFor()
   await sees(page, 'invited', '.people')
   await checkBoth(page, 'invited')
@@ -166,6 +176,8 @@ async function giveRole(page, name, role) {
 async function lesserRoles(page, phone, key, other) {
   await go(phone, 'Access')
   await sees(phone, 'story', '.usage')
+  await sees(phone, 'Expires', '.facts')
+  assert.equal(await prompt(key, 'big:cloud'), 403)
   await sees(phone, '500,000 tokens per day')
   await click(phone, 'More')
   await check(phone, 'access-user')
@@ -217,6 +229,55 @@ async function changeAndRevoke(page, name, key) {
   await answer(page, 'Revoke')
   await row.waitFor({ state: 'detached' })
   assert.equal((await api(key, 'GET', '/api/v1/keys')).status, 401)
+}
+
+/** @type {(body: object) => Promise<string>} */
+const newKey = async (body) => (await (await api(admin, 'POST', '/api/v1/keys', { no_inherit: true, ...body })).json()).key
+/** @type {(key: string) => Promise<string[]>} */
+const limitsOf = async (key) => (await (await api(key, 'GET', '/api/v1/me')).json()).key.limits
+
+/** Edits single limits of a user whose two keys differ. @type {(page: Page) => Promise<void>} */
+async function singleLimits(page) {
+  const first = await newKey({ user: 'kid', limits: ['60/m'] }), second = await newKey({ user: 'kid', limits: ['4 streams'] })
+  const both = async () => [await limitsOf(first), await limitsOf(second)]
+  assert.deepEqual([await prompt(first, 'story'), await prompt(first, 'story')], [200, 200])
+  await sees(page, 'differs by key', '.people')
+
+  await click(page, 'Edit kid')
+  await fill(page, 'Requests per day', '2')
+  await answer(page, 'Save')
+  await expect.poll(both).toEqual([['60/m', '2/d'], ['4 streams', '2/d']])
+  await expect(page.locator('.people .meter.near')).toHaveText(/2 of 2 requests/)
+  assert.equal(await prompt(first, 'story'), 429)
+
+  await click(page, 'Edit kid')
+  await fill(page, 'Requests per minute', '')
+  await sees(page, 'ollamamax user change kid --remove-limit requests/m', 'dialog')
+  await answer(page, 'Save')
+  await expect.poll(both).toEqual([['2/d'], ['4 streams', '2/d']])
+}
+
+/** A user whose key has no limits sees the quota for each user. @type {(page: Page) => Promise<void>} */
+async function quotaForEachUser(page) {
+  const key = await newKey({ user: 'teen' })
+  assert.equal(await prompt(key, 'story'), 200)
+  const configure = (/** @type {string[]} */ ...args) => execFileSync(program, ['config', ...args, '--api', node, '--token', admin], { env: { HOME: home } })
+  configure('set', 'access.limits.person', '[1/d]')
+  await sees(page, '1 request per day across all API keys', '.people')
+  await checkBoth(page, 'quotas')
+  assert.equal(await prompt(key, 'story'), 429)
+
+  const phone = await device(narrow, 'dark')
+  await phone.goto(site + '/ui/#/access')
+  await phone.getByLabel('Your key').fill(key)
+  await click(phone, 'Sign in')
+  await sees(phone, '1 request per day across all API keys', '.facts')
+  await expect(phone.locator('.facts .meter.near')).toHaveText(/1 of 1 requests per user/)
+  await check(phone, 'quota-user')
+  await phone.close()
+
+  configure('unset', 'access.limits.person')
+  for (const user of ['kid', 'teen']) assert.equal((await api(admin, 'DELETE', '/api/v1/users/' + user)).status, 204)
 }
 
 /** @type {(page: Page) => Promise<void>} */
@@ -373,6 +434,8 @@ try {
   await page.getByRole('img', { name: /^\d+ \w+: 1,200 tokens; \d+ \w+: 300 tokens; / }).waitFor() // the earlier days, from desk
   await checkBoth(page, 'access')
   await changeAndRevoke(page, long, programKey)
+  await singleLimits(page)
+  await quotaForEachUser(page)
   await lastAdministrator(page)
 
   await go(page, 'Settings')

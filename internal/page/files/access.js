@@ -8,7 +8,7 @@ import { gaps, loaded } from './loaded.js';
 import { changeKey, changePerson, expired, invite, makeKey, noun, removePerson, revokeKey, rotateKey } from './people.js';
 import { bookmark } from './address.js';
 import { programs } from './programs.js';
-import { dailyTokens, restrictions, roles } from './rights.js';
+import { restrictions, roles, userLimits } from './rights.js';
 import { newSecret } from './secret.js';
 import { days, grouped, lastUsed, smallCharts, today, usage, usagePath } from './usage.js';
 
@@ -16,6 +16,7 @@ import { days, grouped, lastUsed, smallCharts, today, usage, usagePath } from '.
  * @typedef {import('./rights.js').Key} Key
  * @typedef {import('./people.js').Person} Person
  * @typedef {import('./usage.js').Use} Use
+ * @typedef {{quotas?: import('./usage.js').Quota[], user_limits?: string[]}} Limits
  */
 
 const rows = 50; // of a table; the search finds the others
@@ -43,18 +44,18 @@ export function access(rest) {
   return [
     top('Your role, limits and usage.'),
     programs(),
-    own && key && [yours(key, own.value.usage), usage('Your usage', own)],
+    own && key && [yours(key, own.value.usage, own.value), usage('Your usage', own)],
     may('operator') && usage('Usage of all users', loaded(usagePath), true),
     bookmark(),
   ];
 }
 
-/** @type {(key: Key, used: Use[]) => HTMLElement} */
-function yours(key, used) {
+/** @type {(key: Key, used: Use[], limits: Limits) => HTMLElement} */
+function yours(key, used, limits) {
   const facts = [
     ['User', key.user], ['Role', roles[key.role]],
-    ['Limits of your API key', restrictions(key) || 'none'],
-    ['Tokens today', today(used.filter(u => u.key === key.id), dailyTokens(key))],
+    ['Limits', [restrictions(key), userLimits(limits.user_limits)].filter(Boolean).join('; ') || 'none'],
+    ['Tokens today', today(used.filter(u => u.key === key.id), limits.quotas || [])],
   ];
   if (key.expires_at) facts.push(['Expires', new Date(key.expires_at).toLocaleString('en-GB')]);
   return factList(facts);
@@ -77,7 +78,7 @@ function everybody() {
       && h('div', { class: 'pull', 'data-key': 'search' },
         h('label', {}, 'Search by user or key ID', h('input', { type: 'search', oninput: find }))),
     h('section', { 'data-key': 'people' }, h('h2', {}, 'Users and API keys'),
-      gaps(people) || gaps(keys), people.value && keys.value && usersTable(people.value.users, all, used)),
+      gaps(people) || gaps(keys), people.value && keys.value && usersTable(people.value.users, all, used, keys.value)),
     usage('Usage', use, true),
     bookmark(),
     h('section', {}, h('h2', {}, 'Audit log'), h('p', { class: 'row audits' },
@@ -90,8 +91,8 @@ function everybody() {
 const more = found => found.length > rows
   && h('p', { class: 'dim' }, `And ${found.length - rows} more. Use the search to find them.`);
 
-/** One row for each user, followed by the user's keys. @type {(people: Person[], all: Key[], used: Use[]) => unknown} */
-function usersTable(people, all, used) {
+/** One row for each user, followed by the user's keys. @type {(people: Person[], all: Key[], used: Use[], limits: Limits) => unknown} */
+function usersTable(people, all, used, limits) {
   if (people.length === 0) return h('p', { class: 'dim' }, 'There are no API keys yet. Create one, or invite a user.');
   const keysOf = grouped(all, k => k.user), useOf = grouped(used, u => u.user);
   const matches = (/** @type {Person} */ p) =>
@@ -101,39 +102,48 @@ function usersTable(people, all, used) {
   const userRows = (/** @type {Person} */ p) => {
     const keys = keysOf.get(p.name) || [], use = useOf.get(p.name) || [];
     const listed = keys.length > rows && search ? keys.filter(k => k.id.startsWith(search) || p.name.includes(search)) : keys;
-    return [userRow(p, all, use, bars(use)), listed.slice(0, rows).map(k => keyRow(k, all, use, keys.length > 1)),
+    return [userRow(p, all, use, bars(use), limits), listed.slice(0, rows).map(k => keyRow(k, all, use, keys.length > 1, limits)),
       listed.length > rows && h('tr', { class: 'of-user' }, h('td', { colspan: 5 }, more(listed)))];
   };
   const columns = [['User'], ['Role and limits'], [`Last ${days} days`, 'opt'], ['Tokens today', 'num'], ['Actions', 'mute']];
   return [table('cards people', columns, shown.map(userRows)), more(found)];
 }
 
-/** @type {(p: Person, all: Key[], use: Use[], chart: HTMLElement) => HTMLElement} */
-function userRow(p, all, use, chart) {
+/** @type {(p: Person, all: Key[], use: Use[], chart: HTMLElement, limits: Limits) => HTMLElement} */
+function userRow(p, all, use, chart, { quotas = [], user_limits: shared }) {
   const own = all.filter(k => k.user === p.name && !expired(k) && (p.invited || k.kind !== 'invitation'));
   const strongest = own.find(k => k.role === p.role);
   const alike = new Set(own.map(k => k.role + restrictions(k))).size === 1;
   const state = p.invited ? 'invited' : p.keys === 0 && 'no API key';
+  const meters = quotas.filter(q => q.key ? own.length === 1 && q.key === own[0].id : q.user === p.name);
   return h('tr', { 'data-key': 'user ' + p.name },
     h('th', { scope: 'row' }, p.name, h('small', {}, [p.name === me.user && 'you', state].filter(Boolean).join(', '))),
-    h('td', {}, roles[p.role], strongest && h('small', {}, alike ? restrictions(strongest) : 'differs by key')),
+    h('td', {}, roles[p.role], strongest && h('small', {}, alike ? restrictions(strongest) : 'differs by key'),
+      shared && h('small', {}, userLimits(shared))),
     h('td', { class: 'opt' }, chart),
-    h('td', { class: 'num today' }, today(use, own.length === 1 ? dailyTokens(own[0]) : undefined)),
+    h('td', { class: 'num today' }, today(use, meters)),
     h('td', { class: 'acts' },
       strongest ? button('Edit', () => changePerson(p, strongest), p.name) : button('Invite', () => invite(p.name), p.name),
       button('Remove…', () => removePerson(p, all), p.name)));
 }
 
-/** The only key of a user does not repeat the user's row. @type {(k: Key, all: Key[], used: Use[], several: boolean) => HTMLElement} */
-function keyRow(k, all, used, several) {
+/** @type {(time: string) => string} */
+const dayOf = time => new Date(time).toLocaleDateString('en-GB', { dateStyle: 'medium' });
+
+/**
+ * The only key of a user does not repeat the user's row.
+ * @type {(k: Key, all: Key[], used: Use[], several: boolean, limits: Limits) => HTMLElement}
+ */
+function keyRow(k, all, used, several, { quotas = [] }) {
   const use = used.filter(u => u.key === k.id), about = `${noun(k)} ${k.id} of ${k.user}`;
-  const day = k.expires_at && new Date(k.expires_at).toLocaleDateString('en-GB', { dateStyle: 'medium' });
   const kind = { invitation: 'Invitation', ssh: 'Key of the ollama CLI' }[k.kind] || 'API key';
   return h('tr', { class: 'of-user', 'data-key': 'key ' + k.id },
-    h('th', { scope: 'row' }, kind, ' ', h('code', {}, k.id), day && h('small', {}, `${expired(k) ? 'expired' : 'expires'} ${day}`)),
+    h('th', { scope: 'row' }, kind, ' ', h('code', {}, k.id),
+      k.expires_at && h('small', {}, `${expired(k) ? 'expired' : 'expires'} ${dayOf(k.expires_at)}`),
+      k.key_expires_at && h('small', {}, `its API key expires ${dayOf(k.key_expires_at)}`)),
     h('td', {}, several && [roles[k.role], h('small', {}, restrictions(k))]),
     h('td', { class: 'opt' }, k.kind !== 'invitation' && lastUsed(use, k.created_at)),
-    h('td', { class: 'num today' }, several && today(use, dailyTokens(k))),
+    h('td', { class: 'num today' }, several && today(use, quotas.filter(q => q.key === k.id))),
     h('td', { class: 'acts' }, several && !expired(k) && button('Edit', () => changeKey(k), about),
       k.kind === 'key' && !expired(k) && button('Rotate…', () => rotateKey(k), about),
       button('Revoke…', () => revokeKey(k, all), about)));

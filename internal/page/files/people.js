@@ -1,14 +1,17 @@
 // @ts-check
 // What an administrator does with people and keys. Each function opens a dialog.
-import { ask, exact, tell } from './parts.js';
+import { ask, exact, h, tell } from './parts.js';
+import { byClusterName, clusterName, steadiestNode } from './address.js';
 import { call, home, me, now, signIn } from './feed.js';
 import { choice, field, fillIn, tick } from './forms.js';
 import { reload } from './loaded.js';
-import { changedRights, flags, quoted, rightsFields, usual } from './rights.js';
+import { changedRights, flags, isGuest, quoted, rightsFields, usual } from './rights.js';
 import { showOnce } from './secret.js';
 
 /**
  * @typedef {import('./rights.js').Key} Key
+ * @typedef {import('./rights.js').Rights} Rights
+ * @typedef {import('./forms.js').Values} Values
  * @typedef {{name: string, role: string, keys: number, invited: boolean}} Person
  * @typedef {{user: string, other_keys?: number, restored?: string, inherited?: string}} Made
  */
@@ -32,8 +35,18 @@ const notes = m => [
 
 const inheritField = () => tick('If the user exists, keep their restrictions in fields left unchanged', 'inherit', true);
 
-/** @type {(values: import('./forms.js').Values) => string} */
-const newKeyFlags = values => flags(changedRights(usual, values)) + (values.inherit ? '' : ' --no-inherit');
+const lifetimes = [['', 'Never'], ['1d', 'After 1 day'], ['30d', 'After 30 days'], ['90d', 'After 90 days'],
+  ['365d', 'After 1 year']];
+
+/** @type {(defaults: Rights, values: Values) => string} */
+const newKeyArguments = (defaults, values) => quoted(values.user || 'NAME') + flags(changedRights(defaults, values))
+  + (values.inherit ? '' : ' --no-inherit') + (values.expires && ' --expires ' + values.expires);
+
+/** It leaves out the defaults, so that an existing user's restrictions apply there. @type {(defaults: Rights, values: Values) => object} */
+function newKeyRequest(defaults, values) {
+  const { set_limits: limits, ...rights } = changedRights(defaults, values);
+  return { user: values.user, expires: values.expires || undefined, no_inherit: values.inherit ? undefined : true, limits, ...rights };
+}
 
 /** The address for a link, if this page came through a proxy or by a name. Else the cluster knows a better one. */
 function publicAddress() {
@@ -44,34 +57,57 @@ function publicAddress() {
   return direct && home === origin ? undefined : home;
 }
 
+/** Offers the cluster's name for the link. It is never the default, because any device can claim it. @returns {HTMLElement | false} */
+function addressField() {
+  const node = steadiestNode(), byName = node && byClusterName(node);
+  if (!byName) return false;
+
+  const address = choice('Address in the link', 'address', [['', publicAddress() || 'A node’s address'], [byName, clusterName]]);
+  address.append(h('small', {}, `${clusterName} works through any node, but any device on the user’s network can claim that name.`));
+  return address;
+}
+
+/** @type {(role: string) => Rights} */
+const invited = role => ({ ...usual, no_reserve: isGuest(role) });
+
+/** The box for the cloud shows the default of the chosen role, until the admin clicks it. @returns {HTMLElement} */
+function invitedRightsFields() {
+  let isChosen = false;
+  const onchange = (/** @type {any} */ { target }) => {
+    isChosen ||= target.name === 'cloud';
+    if (target.name !== 'role' || isChosen) return;
+    target.form.elements.cloud.checked = !isGuest(target.value);
+    target.form.dispatchEvent(new Event('input'));
+  };
+  return h('div', { class: 'fields', onchange }, rightsFields(invited('user'), inheritField()));
+}
+
 /** @type {(name?: string) => void} */
 export const invite = name => fillIn({
   title: 'Invite a user', yes: 'Invite',
-  same: values => `ollamamax invite ${quoted(values.user || 'NAME')}${newKeyFlags(values)}`,
+  same: values => `ollamamax invite ${newKeyArguments(invited(values.role), values)}`
+    + (values.address ? ' --address ' + values.address : ''),
   text: [name ? 'Fields that you leave unchanged keep their values from the backup.'
     : 'This creates a single-use link that gives the user an API key.'],
-  fields: [nameField('For example, alice.', name), rightsFields(usual, inheritField())],
+  fields: [nameField('For example, alice.', name), choice('The API key expires', 'expires', lifetimes), addressField(), invitedRightsFields()],
   run: async values => {
+    // An empty box is sent even where it is the default, because the page may have failed over to a node of 0.10.0.
+    const barred = !name && !values.cloud && { no_reserve: true };
     const made = await call('POST', '/api/v1/invitations',
-      { user: values.user, address: publicAddress(), no_inherit: values.inherit ? undefined : true, ...changedRights(usual, values) });
+      { address: values.address || publicAddress(), ...newKeyRequest(invited(values.role), values), ...barred });
     const text = `Send this link to ${made.user}, or let them scan the QR code. It can be used once, until ${exact(new Date(made.expires_at))}.`;
     showOnce({ title: `Invitation for ${made.user}`, text: [text, 'It will not be shown again.', ...notes(made)],
       secret: made.link, qr: made.qr });
   },
 });
 
-const lifetimes = [['', 'Never'], ['1d', 'After 1 day'], ['30d', 'After 30 days'], ['90d', 'After 90 days'],
-  ['365d', 'After 1 year']];
-
 export const makeKey = () => fillIn({
   title: 'Create an API key', yes: 'Create', text: ['The key works on every node, and is shown only once.'],
-  same: values => `ollamamax key create ${quoted(values.user || 'NAME')}${newKeyFlags(values)}`
-    + (values.expires && ' --expires ' + values.expires),
+  same: values => `ollamamax key create ${newKeyArguments(usual, values)}`,
   fields: [nameField('The user or app that gets the key, such as open-webui.'),
     rightsFields(usual, choice('Expires', 'expires', lifetimes), inheritField())],
   run: async values => {
-    const made = await call('POST', '/api/v1/keys',
-      { user: values.user, expires: values.expires, no_inherit: values.inherit ? undefined : true, ...changedRights(usual, values) });
+    const made = await call('POST', '/api/v1/keys', newKeyRequest(usual, values));
     showOnce({ title: `API key for ${made.user}`,
       text: ['Copy the key now. It is not stored and will not be shown again.', ...notes(made)], secret: made.key });
   },
@@ -79,7 +115,7 @@ export const makeKey = () => fillIn({
 
 /**
  * @param {{title: string, text: string | false, path: string, same: string}} what
- * @param {import('./rights.js').Rights & {user: string}} before
+ * @param {Rights & {user: string}} before
  */
 const change = ({ title, text, path, same }, before) => fillIn({
   title, yes: 'Save', same: values => same + flags(changedRights(before, values)), fields: rightsFields(before),
@@ -96,7 +132,8 @@ const change = ({ title, text, path, same }, before) => fillIn({
 /** @type {(p: Person, strongest: Key) => void} */
 export const changePerson = (p, strongest) => change({
   title: `Edit ${p.name}`, path: '/api/v1/users/' + p.name, same: `ollamamax user change ${p.name}`,
-  text: p.keys > 1 && `Changes apply to all ${p.keys} API keys of ${p.name}. Limits are counted separately for each key.`,
+  text: p.keys > 1 && `The fields that you change apply to all ${p.keys} API keys of ${p.name}, and each key keeps its other settings. `
+    + 'Limits are counted separately for each key.',
 }, strongest);
 
 /** @type {(k: Key) => void} */

@@ -5,7 +5,8 @@ import { choice, count, field, tick } from './forms.js';
 
 /**
  * @typedef {{role: string, models: string[], limits: string[], priority?: string, no_reserve?: boolean}} Rights
- * @typedef {Rights & {id: string, user: string, kind: string, created_at: string, expires_at?: string}} Key
+ * @typedef {Rights & {id: string, user: string, kind: string, created_at: string, expires_at?: string, key_expires_at?: string}} Key
+ * @typedef {Partial<Omit<Rights, 'limits'>> & {set_limits?: string[], remove_limits?: string[]}} Change
  */
 
 /** @type {Record<string, string>} */
@@ -26,9 +27,6 @@ const kinds = [
 /** @type {(r: Rights, end: string) => number | undefined} */
 const limit = (r, end) => r.limits.map(text => text === parseInt(text) + end ? parseInt(text) : 0).find(Boolean);
 
-/** @type {(r: Rights) => number | undefined} */
-export const dailyTokens = r => limit(r, ' tokens/d');
-
 /** A number such as 1.8 M. @type {(n: number) => string} */
 export function short(n) {
   const [unit, sign] = n >= 999500 ? [1e6, ' M'] : n >= 1000 ? [1e3, ' k'] : [1, ''];
@@ -43,11 +41,17 @@ export const restrictions = r => [
   r.models.length > 0 && 'only ' + r.models.join(', '),
   ...kinds.map(([, end, words]) => counted(limit(r, end), words)),
   r.priority && r.priority + ' priority',
-  r.no_reserve && 'no fallback providers',
+  r.no_reserve && 'no cloud models or fallback providers',
 ].filter(Boolean).join('; ');
 
 /** @type {Rights} */
 export const usual = { role: 'user', models: [], limits: [] };
+
+/** The limits that each user has across all of their keys, or ''. @type {(limits?: string[]) => string} */
+export const userLimits = (limits = []) => limits.length > 0 ? restrictions({ ...usual, limits }) + ' across all API keys' : '';
+
+/** Says whether an invitation for a role leaves out the cloud by default. @type {(role: string) => boolean} */
+export const isGuest = role => role === 'viewer' || role === 'user';
 
 /**
  * @param {Rights} r
@@ -57,32 +61,33 @@ export const usual = { role: 'user', models: [], limits: [] };
 export function rightsFields(r, ...more) {
   const [daily, ...others] = kinds.map(([name, end, words]) =>
     count(words[0].toUpperCase() + words.slice(1), name, limit(r, end)));
-  const open = restrictions({ ...r, limits: r.limits.filter(text => !text.endsWith(' tokens/d')) }) !== '';
+  const open = restrictions({ ...r, no_reserve: false, limits: r.limits.filter(text => !text.endsWith(' tokens/d')) }) !== '';
   return [
     choice('Role', 'role', Object.entries(roles).map(([role, words]) => [role, `${words} (${abilities[role]})`]), r.role),
     daily,
+    tick('Allow Ollama’s cloud and fallback providers, which use your accounts', 'cloud', !r.no_reserve),
     h('details', { open }, h('summary', {}, 'Rate limits and other restrictions'), h('div', { class: 'fields' },
       field('Allowed models', 'models', { value: r.models.join(', '), placeholder: 'all' },
         'Names or patterns, such as llama*, qwen3:8b'),
       h('div', { class: 'pairs' }, others),
       choice('Queue priority', 'priority',
         [['high', 'High'], ['normal', 'Normal'], ['low', 'Low: a background job, which pauses for other requests']], r.priority || 'normal'),
-      more,
-      tick('Never send requests to a fallback provider', 'no_reserve', r.no_reserve))),
+      more)),
   ];
 }
 
 /** Quotes a value for a shell if it needs that. @type {(value: string) => string} */
 export const quoted = value => /^[\w.:/,-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
 
-/** The flags that make the same change in a command, each with a space before it. @type {(changed: Partial<Rights>) => string} */
-export function flags({ role, models, limits, priority, no_reserve: noFallback }) {
+/** The flags that make the same change in a command, each with a space before it. @type {(changed: Change) => string} */
+export function flags({ role, models, set_limits: set = [], remove_limits: removed = [], priority, no_reserve: noFallback }) {
   return [
     role && `--role ${role}`,
     models && (models.length > 0 ? `--models ${quoted(models.join(','))}` : '--all-models'),
-    limits && (limits.map(text => `--limit ${quoted(text)}`).join(' ') || '--no-limits'),
+    ...set.map(text => `--limit ${quoted(text)}`),
+    ...removed.map(kind => `--remove-limit ${kind}`),
     priority && `--priority ${priority}`,
-    noFallback !== undefined && (noFallback ? '--no-fallback' : '--no-fallback=false'),
+    noFallback !== undefined && (noFallback ? '--no-fallback' : '--allow-cloud'),
   ].filter(Boolean).map(flag => ' ' + flag).join('');
 }
 
@@ -90,16 +95,26 @@ export function flags({ role, models, limits, priority, no_reserve: noFallback }
  * The rights in a form that differ from those that it began with.
  * @param {Rights} before
  * @param {import('./forms.js').Values} values
- * @returns {Partial<Rights>}
+ * @returns {Change}
  */
 export function changedRights(before, values) {
   const old = { ...before, priority: before.priority || 'normal', no_reserve: !!before.no_reserve };
   const next = {
-    role: values.role, priority: values.priority, no_reserve: 'no_reserve' in values,
+    role: values.role, priority: values.priority, no_reserve: !('cloud' in values),
     models: values.models === before.models.join(', ') ? before.models : values.models.split(/[\s,]+/).filter(Boolean),
-    limits: kinds.filter(([name]) => values[name]).map(([name, end]) => Number(values[name]) + end),
   };
   const text = (/** @type {unknown} */ value) => [value].flat().sort().join();
-  return Object.fromEntries(Object.entries(next).filter(([name, value]) =>
-    text(value) !== text(old[/** @type {keyof Rights} */ (name)])));
+  const changed = Object.entries(next).filter(([name, value]) => text(value) !== text(old[/** @type {keyof Rights} */ (name)]));
+  return { ...Object.fromEntries(changed), ...changedLimits(before, values) };
+}
+
+/**
+ * Names only the limits whose fields were edited, because a user's other keys may have limits that the form does not show.
+ * @type {(before: Rights, values: import('./forms.js').Values) => Change}
+ */
+function changedLimits(before, values) {
+  const edited = kinds.filter(([name, end]) => Number(values[name]) !== (limit(before, end) ?? 0));
+  const set = edited.filter(([name]) => values[name]).map(([name, end]) => Number(values[name]) + end);
+  const removed = edited.filter(([name]) => !values[name]).map(([, end]) => end.startsWith('/') ? 'requests' + end : end.trim());
+  return { ...set.length > 0 && { set_limits: set }, ...removed.length > 0 && { remove_limits: removed } };
 }

@@ -5,6 +5,7 @@ import { gaps } from './loaded.js';
 import { short } from './rights.js';
 
 /** @typedef {{day: string, user: string, key: string, model: string, requests: number, prompt_tokens: number, output_tokens: number}} Use */
+/** @typedef {{user: string, key?: string, limit: string, used: number}} Quota */
 
 export const days = 14;
 export const usagePath = '/api/v1/usage?days=' + days;
@@ -36,16 +37,19 @@ export function lastUsed(list, created) {
   return Date.parse(created) >= Date.parse(dates()[0]) ? 'not used yet' : `not used in the last ${days} days`;
 }
 
-/** Today's tokens, and how much of a limit they are. @type {(list: Use[], limit?: number) => HTMLElement} */
-export function today(list, limit) {
-  const used = byDay(list)[days - 1];
-  if (!limit) return h('span', {}, short(used));
-  const near = used >= limit * 0.9;
+/** Draws the number by which the cluster refuses requests. @type {(quota: Quota) => HTMLElement} */
+function meter({ key, limit: text, used }) {
+  const limit = parseInt(text), near = used >= limit * 0.9;
+  const unit = (text.includes('tokens') ? '' : ' requests') + (key ? '' : ' per user');
   return h('span', { class: near ? 'meter near' : 'meter' },
     h('span', {}, near && sign('look', used >= limit ? 'quota reached' : 'quota almost reached'), short(used),
-      h('span', { class: 'dim' }, ` of ${short(limit)}`)),
+      h('span', { class: 'dim' }, ` of ${short(limit)}${unit}`)),
     h('i', {}, h('i', { css: { width: Math.min(100, used / limit * 100) + '%' } })));
 }
+
+/** Today's tokens, and a meter for each daily quota. @type {(list: Use[], quotas: Quota[]) => HTMLElement} */
+export const today = (list, quotas) => h('span', { class: 'quotas' },
+  !quotas.some(q => q.limit.includes('tokens')) && h('span', {}, short(byDay(list)[days - 1])), quotas.map(meter));
 
 /**
  * Returns a function that draws small charts for parts of a list, all to one scale.
