@@ -141,9 +141,14 @@ func stopCommand() *cobra.Command {
 // unloadModel sends a request with keep_alive 0, which is how Ollama's API unloads a model.
 func unloadModel(ctx context.Context, c *api.Client, args []string) (string, error) {
 	var response struct {
-		StillLoaded []string `json:"still_loaded"`
+		StillLoaded  []string `json:"still_loaded"`
+		UsedByOthers bool     `json:"used_by_others"`
 	}
 	err := c.Call(ctx, http.MethodPost, dialect.GenerateRoute, map[string]any{"model": args[0], "keep_alive": 0}, &response)
+	if response.UsedByOthers {
+		const text = "%s is still loaded on %s, because others may be using it. An operator can unload it."
+		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
+	}
 	if len(response.StillLoaded) > 0 {
 		const text = "%s is still loaded on %s, because only Ollama can unload a model on request. To free that memory, stop the engine."
 		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err

@@ -14,8 +14,7 @@ type EngineState struct {
 	Standby bool   `json:"standby,omitempty"`
 	// Spare says whether the engine takes speed probes and background loads.
 	Spare Spare `json:"spare,omitempty"`
-	// GuardsPins says that the node keeps requests from Ollama's port of other nodes from shortening a keep-alive on this engine. Only
-	// a main Ollama has it.
+	// GuardsPins says that the node keeps a Guest from shortening another client's keep-alive on this engine. Only a main Ollama has it.
 	GuardsPins bool `json:"guards_pins,omitempty"`
 }
 

@@ -140,7 +140,7 @@ func (g *Gateway) respondForAll(x *exchange, req *request, outcomes []engineResp
 	copyHeader(x.w.Header(), first.resp.Header)
 	x.w.Header().Set("X-Ollamamax-Node", strings.Join(done, ","))
 	x.noteFailure(first)
-	x.respond(first.resp.StatusCode, "", g.withStillLoaded(req, first.bytes()))
+	x.respond(first.resp.StatusCode, "", g.withStillLoaded(x.ctx, req, first.bytes()))
 }
 
 // targets returns the engines of the cluster that meet a condition.

@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"context"
 	"encoding/json"
 	"net/http"
 	"slices"
@@ -12,14 +13,19 @@ import (
 )
 
 // Only an Ollama unloads a model on request. Ollama's clients send keep_alive 0 to tidy up and must not fail, so the response has
-// status 200 for other engines too. Its field "still_loaded" names the engines that keep the model in memory.
+// status 200 for other engines too. Its field "still_loaded" names the engines that keep the model in memory, and "used_by_others"
+// says that a guest may not unload it from some of them.
 
 // unload sends a request to unload a model to every engine that has it loaded and can unload it. An alias stands for the
 // first of its models that such an engine has.
 func (g *Gateway) unload(x *exchange, req *request) {
 	x.progress.unlisted.Store(req.onlyUnloads())
-	if cluster.CallerOf(x.ctx).OnOllamaPort {
-		g.unloadForThisMachine(x, req)
+	caller := cluster.CallerOf(x.ctx)
+	if caller.OnOllamaPort {
+		g.stopOnPort(req.Model)
+	}
+	if mayBeGuest(caller) {
+		g.unloadAsGuest(x, req)
 		return
 	}
 
@@ -37,7 +43,7 @@ func (g *Gateway) unload(x *exchange, req *request) {
 		x.node, _, _ = strings.Cut(keeping[0], "/")
 		x.w.Header().Set("X-Ollamamax-Node", x.node)
 		body := translate.Loaded(req.Path, req.Model, true, time.Now())
-		x.respond(http.StatusOK, jsonType, g.withStillLoaded(req, body))
+		x.respond(http.StatusOK, jsonType, g.withStillLoaded(x.ctx, req, body))
 		return
 	}
 
@@ -80,14 +86,12 @@ func (g *Gateway) stillLoaded(req *request) (names []string) {
 }
 
 // withStillLoaded adds the field "still_loaded" to the response to an unload, if an engine keeps the model.
-func (g *Gateway) withStillLoaded(req *request, body []byte) []byte {
+func (g *Gateway) withStillLoaded(ctx context.Context, req *request, body []byte) []byte {
 	if !req.isUnload() {
 		return body
 	}
-	return addStillLoaded(body, g.stillLoaded(req))
-}
-
-func addStillLoaded(body []byte, names []string) []byte {
+	forOthers := g.loadedForOthers(ctx, req)
+	names := slices.Sorted(slices.Values(slices.Concat(g.stillLoaded(req), forOthers)))
 	if len(names) == 0 {
 		return body
 	}
@@ -98,6 +102,9 @@ func addStillLoaded(body []byte, names []string) []byte {
 
 	// Strings always marshal, and so does what was just parsed.
 	fields["still_loaded"], _ = json.Marshal(names)
+	if len(forOthers) > 0 {
+		fields["used_by_others"] = json.RawMessage("true")
+	}
 	body, _ = json.Marshal(fields)
 	return body
 }

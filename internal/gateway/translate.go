@@ -171,7 +171,7 @@ func (g *Gateway) sendTranslated(
 
 	// A request that only loads or unloads has no translation, because such an engine manages its models itself. The gateway responds.
 	if t.Body == nil {
-		body := g.withStillLoaded(req, translate.Loaded(req.Path, req.Model, req.has(dialect.NoKeepAlive), time.Now()))
+		body := g.withStillLoaded(ctx, req, translate.Loaded(req.Path, req.Model, req.has(dialect.NoKeepAlive), time.Now()))
 		return jsonResponse(body), nil
 	}
 

@@ -73,7 +73,7 @@ func (o *rerankingOllama) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 // rerank has four documents scored.
-func (o *rerankingOllama) rerank(t *testing.T, route, keepAlive string, guest cluster.NodeID) {
+func (o *rerankingOllama) rerank(t *testing.T, route, keepAlive string, guest cluster.Guest) {
 	body := rawjson.Literal(`{"model":"m","query":"q","documents":["a","b","c","d"],"keep_alive":` + keepAlive + `}`)
 	fields, _ := dialect.ReadRequest(route, body[0])
 	resp, _, err := o.engines.Send(o.node.Main(), Call{
@@ -90,7 +90,7 @@ func TestARerankerIsNotLoadedForEachDocument(t *testing.T) {
 	for name, tc := range map[string]struct {
 		serverDefault time.Duration
 		keepAlive     string
-		guest         cluster.NodeID
+		guest         cluster.Guest
 		wantLoads     int
 		wantKept      time.Duration
 	}{
@@ -118,7 +118,7 @@ func TestARerankerIsNotLoadedForEachDocument(t *testing.T) {
 func TestRerankingLeavesAModelThatAnotherClientKeeps(t *testing.T) {
 	for name, tc := range map[string]struct {
 		keepAlive string
-		guest     cluster.NodeID
+		guest     cluster.Guest
 	}{
 		"without keep_alive":          {"null", ""},
 		"with a guest's keep_alive 0": {"0", "b"},

@@ -26,10 +26,10 @@ type Snapshot struct {
 
 // ClusterLoad is a model that the cluster has loaded.
 type ClusterLoad struct {
-	ExpiresAt  time.Time      `json:"expires_at"`             // as last seen
-	KeepAlive  time.Duration  `json:"keep_alive"`             // as the cluster's calls have left it
-	PromptedAt time.Time      `json:"prompted_at,omitzero"`   // when another program last used the model
-	OnlyUsedBy cluster.NodeID `json:"only_used_by,omitempty"` // see cluster.Loaded
+	ExpiresAt  time.Time     `json:"expires_at"`             // as last seen
+	KeepAlive  time.Duration `json:"keep_alive"`             // as the cluster's calls have left it
+	PromptedAt time.Time     `json:"prompted_at,omitzero"`   // when another program last used the model
+	OnlyUsedBy cluster.Guest `json:"only_used_by,omitempty"` // see cluster.Loaded
 }
 
 // toStored converts a keep-alive of package residency for a Snapshot, in which -1 means for ever, and 0 not at all.

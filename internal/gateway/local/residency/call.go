@@ -18,8 +18,8 @@ type Call struct {
 	ForCluster bool // a model that it loads becomes the cluster's
 	ForOwner   bool // the model becomes the owner's in any case
 	IsUse      bool // false for probes and the like, which do not count in Runner.OnlyUsedBy
-	// Guest is the entry node, if that is another node and has received the request on Ollama's port.
-	Guest cluster.NodeID
+	// Guest is set if the caller controls only the runners that nobody else has used.
+	Guest cluster.Guest
 
 	round  Round
 	runner *runner

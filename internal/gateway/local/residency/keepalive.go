@@ -47,7 +47,7 @@ func (s *State) wantedBy(r *runner) time.Duration { return cmp.Or(s.pendingFor(r
 func (s *State) passKeepAlive(c *Call, startsRunner bool, now time.Time) (goesWithout bool) {
 	r := c.runner
 
-	// With Ollama alone, a guest would never have come to this node. So it shortens nobody else's keep-alive.
+	// A guest shortens nobody else's keep-alive.
 	mayOnlyExtend := c.Guest != "" && c.Guest != r.OnlyUsedBy
 	if mayOnlyExtend && c.KeepAlive < s.wantedBy(r) {
 		c.KeepAlive = 0

@@ -45,8 +45,8 @@ func (s *State) noteCaller(r *runner, c *Call, now time.Time) {
 	}
 }
 
-// noteUser records a use by a node's guest, or with "" by anybody else.
-func (r *runner) noteUser(guest cluster.NodeID) {
+// noteUser records a use by a guest, or with "" by anybody else.
+func (r *runner) noteUser(guest cluster.Guest) {
 	if !r.isUnused && r.OnlyUsedBy != guest {
 		guest = ""
 	}

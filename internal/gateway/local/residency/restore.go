@@ -25,7 +25,7 @@ const (
 	ByWindow       Cause = "the node has loaded another context window"
 	ByGrownModel   Cause = "a larger context window has left too little memory for another model"
 	ByDetour       Cause = "a resumed job or an exploration request has evicted the model"
-	ByGuest        Cause = "another node's request has reloaded the model"
+	ByGuest        Cause = "a guest's request has reloaded the model"
 	ByDirectReload Cause = "a direct request has reloaded the model with a smaller context window"
 )
 

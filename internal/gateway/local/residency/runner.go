@@ -21,9 +21,9 @@ type Runner struct {
 	UsedAt    time.Time     // when its expiry last moved, which happens whenever it becomes idle
 	EndedAt   time.Time     // when the node's last call for it ended
 
-	IsClusters bool           // the cluster has loaded it
-	PromptedAt time.Time      // when another program last used it
-	OnlyUsedBy cluster.NodeID // see cluster.Loaded
+	IsClusters bool          // the cluster has loaded it
+	PromptedAt time.Time     // when another program last used it
+	OnlyUsedBy cluster.Guest // see cluster.Loaded
 }
 
 // OptionsForLoad returns the Options with which a new runner would be like this one.
