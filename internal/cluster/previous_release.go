@@ -4,7 +4,7 @@ import "slices"
 
 // This file has what a cluster needs while some of its nodes run 0.10.0.
 
-// sourcesFormat is the first StateFormat with Desired.Source, Stays and Counted, and Consent.Damaged.
+// sourcesFormat is the first StateFormat with Desired.Source, Stays, Counted and Resolved, and Consent.Damaged.
 const sourcesFormat = 14
 
 // namesSources reports whether a command has a field that 0.10.0 does not know.
@@ -12,11 +12,12 @@ func (c Command) namesSources() bool {
 	switch {
 	case c.Place != nil:
 		namesOwner := c.Place.Source != nil || c.Place.Stays != nil
-		return namesOwner || c.Place.Counted || slices.ContainsFunc(c.Place.Replaces, func(c Consent) bool { return c.Damaged })
+		describesModel := c.Place.Counted || c.Place.Resolved != nil
+		return namesOwner || describesModel || slices.ContainsFunc(c.Place.Replaces, func(c Consent) bool { return c.Damaged })
 	case c.Forget != nil:
 		return c.Forget.Source != ""
 	case c.Restore != nil:
-		return slices.ContainsFunc(c.Restore.Models, func(d Desired) bool { return !d.LacksSource() || d.Counted })
+		return slices.ContainsFunc(c.Restore.Models, func(d Desired) bool { return !d.LacksSource() || d.Counted || d.Resolved != nil })
 	}
 	return false
 }
@@ -29,6 +30,7 @@ func (c Command) ForPreviousRelease() Command {
 		place.Source = nil
 		place.Stays = nil
 		place.Counted = false
+		place.Resolved = nil
 		c.Place = &place
 	}
 
@@ -39,6 +41,7 @@ func (c Command) ForPreviousRelease() Command {
 			restore.Models[i].Source = ""
 			restore.Models[i].Stays = false
 			restore.Models[i].Counted = false
+			restore.Models[i].Resolved = nil
 		}
 		c.Restore = &restore
 	}

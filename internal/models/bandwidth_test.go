@@ -24,8 +24,8 @@ func TestNodesShareTheDownloadLimit(t *testing.T) {
 			simulate(t, func(t *testing.T) {
 				g := newGroup(t, "a", "b")
 				requests := []FetchRequest{
-					{Name: "one", Digest: g.publish("one", some(10e6, 1), some(300, 2)).Model},
-					{Name: "two", Digest: g.publish("two", some(20e6, 3), some(300, 4)).Model},
+					{Name: "one", Digest: g.publish("one", some(10e6, 1), some(300, 2)).Model, usesRegistry: true},
+					{Name: "two", Digest: g.publish("two", some(20e6, 3), some(300, 4)).Model, usesRegistry: true},
 				}
 				nodes := g.start()
 				limitDownloads(1e6, nodes...)

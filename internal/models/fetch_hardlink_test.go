@@ -27,7 +27,7 @@ func TestWhatWasLentForNothingIsTakenBack(t *testing.T) {
 		r := &job{target: target{"m", m.Model}, manifest: &m, progress: progress.New()}
 		for _, data := range [][]byte{other, shared} {
 			b, _ := m.Blob(n.spooled(data, 1))
-			s, done := n.supplier.Get(b, mustName(t, "m"))
+			s, done := n.supplier.Get(b, pulledOrigin(t, "m"))
 			defer done()
 			r.supplies = append(r.supplies, s)
 		}

@@ -13,6 +13,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/stock"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
+	"github.com/ollamamax/ollamamax/internal/models/upstream"
 )
 
 // A model reaches the local Ollama in two steps. First its blobs are downloaded into the spool, a folder in the node's data directory.
@@ -135,7 +136,7 @@ const (
 // fetchMissingBlobs fetches the blobs that the engine lacks, a few at a time, and uploads the large ones. It returns when the engine can
 // pull the model without waiting for the network, so that a cancelled transfer leaves no partial files in its folder.
 // The caller must call release when it no longer needs the supplies, even after an error.
-func (m *Models) fetchMissingBlobs(ctx context.Context, j *job, origin manifest.Name) (release func(), err error) {
+func (m *Models) fetchMissingBlobs(ctx context.Context, j *job, name manifest.Name) (release func(), err error) {
 	var releases []func()
 	release = func() {
 		for _, f := range releases {
@@ -169,7 +170,7 @@ func (m *Models) fetchMissingBlobs(ctx context.Context, j *job, origin manifest.
 		}
 
 		b, _ := j.manifest.Blob(digest)
-		s, done := m.supplier.Get(b, origin)
+		s, done := m.supplier.Get(b, m.originOf(j, name))
 		releases = append(releases, done)
 		m.mu.Lock()
 		j.supplies = append(j.supplies, s)
@@ -298,8 +299,8 @@ func (m *Models) dropInstalledBlob(digest string) {
 	}
 }
 
-// manifestFromAnywhere returns a model's manifest from this node, from a member or from the registry, in that order.
-func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, req FetchRequest) (stock.Model, error) {
+// manifestFromAnywhere returns a model's manifest from this node, from a member or, if the origin allows it, from the registry.
+func (m *Models) manifestFromAnywhere(ctx context.Context, origin supply.Origin, req FetchRequest) (stock.Model, error) {
 	if model, ok := m.stock.Model(req.Digest); ok {
 		return model, nil
 	}
@@ -328,9 +329,13 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 		}
 	}
 
-	data, err := m.upstream.Remote(name).ManifestOf(ctx, req.Digest)
-	if err == nil {
-		return m.stock.Learn(req.Digest, data)
+	why := cluster.Explained(upstream.ErrNoModel, "nobody has pulled this version through the cluster: start a node that has it")
+	if origin.MayAskRegistry() {
+		data, err := m.upstream.Remote(origin.Name).ManifestOf(ctx, req.Digest)
+		if err == nil {
+			return m.stock.Learn(req.Digest, data)
+		}
+		why = err
 	}
 
 	// The tag may have moved in the registry while the model's nodes were off. Another node may still have the old manifest.
@@ -339,9 +344,9 @@ func (m *Models) manifestFromAnywhere(ctx context.Context, name manifest.Name, r
 	}
 
 	if len(peerErrs) > 0 {
-		m.deps.Log.Debug("no node has sent a manifest", "model", name, "err", errors.Join(peerErrs...))
+		m.deps.Log.Debug("no node has sent a manifest", "model", origin.Name, "err", errors.Join(peerErrs...))
 	}
-	return stock.Model{}, fmt.Errorf("no node has the manifest of %s, and %w", name, err)
+	return stock.Model{}, fmt.Errorf("no node has the manifest of %s, and %w", origin.Name, why)
 }
 
 // manifestFromAnyNode asks all other nodes for a manifest, and returns nil if none has it. Even a node that lacks the model keeps a

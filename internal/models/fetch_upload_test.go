@@ -57,7 +57,7 @@ func TestTheEngineGetsTheEndOfAnUploadOnlyIfAllItsBytesWereRight(t *testing.T) {
 					return &http.Response{StatusCode: http.StatusCreated, Body: io.NopCloser(strings.NewReader(""))}, nil
 				})
 				uploader := &Models{install: install.New(install.Deps{Engine: engine})}
-				s, done := n.supplier.Get(b, mustName(t, "m"))
+				s, done := n.supplier.Get(b, pulledOrigin(t, "m"))
 				defer done()
 				err := uploader.sendUpload(t.Context(), s, &upload{})
 				if (err == nil) != c.whole || (len(got) == len(data)) != c.whole || sentBefore > b.Size/2 {

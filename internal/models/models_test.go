@@ -148,6 +148,7 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 			got, _ := g.agreed().DesiredModel("mine")
 			step.want.Name, step.want.Digest, step.want.Version, step.want.Made = got.Name, got.Digest, got.Version, true
 			step.want.Source, step.want.Stays, step.want.Counted = "a", true, true
+			step.want.Resolved = new(false)
 			if diff := cmp.Diff(step.want, got); diff != "" {
 				t.Errorf("%s: %s", step.name, diff)
 			}
@@ -362,7 +363,7 @@ func TestWrongBytesOfAPeerAreBlamedAndComeFromElsewhere(t *testing.T) {
 				})
 				until(t, "the model of b", func() bool { return len(nodes[1].Published().Blobs) == 2 })
 				flip(t, filepath.Join(nodes[1].folder, "blobs", "sha256-"+m.Blobs[0].Digest), 4<<20+5)
-				err := nodes[0].Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil)
+				err := nodes[0].Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true}, nil)
 				if published {
 					if err != nil {
 						t.Fatal(err)
@@ -519,7 +520,7 @@ func TestAFetchEndsWhenItsModelIsDeletedByWhoCannotReachIt(t *testing.T) {
 				t.Error(err)
 			}
 		})
-		err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, func(record []byte) error {
+		err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true}, func(record []byte) error {
 			if bytes.Contains(record, []byte(`"digest"`)) {
 				deletes()
 			}
@@ -531,10 +532,10 @@ func TestAFetchEndsWhenItsModelIsDeletedByWhoCannotReachIt(t *testing.T) {
 		if models, err := n.list(t.Context()); err != nil || len(models) > 0 {
 			t.Errorf("%v %v", models, err)
 		}
-		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, Version: 1}, nil); !errors.Is(err, errDeleted) {
+		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, Version: 1, usesRegistry: true}, nil); !errors.Is(err, errDeleted) {
 			t.Errorf("what was wanted before then: %v", err)
 		}
-		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil); err != nil {
+		if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true}, nil); err != nil {
 			t.Errorf("what is wanted since then: %v", err)
 		}
 	})
@@ -572,7 +573,9 @@ func TestWhoHasLostTheLeaseAsksTheRegistryNoMore(t *testing.T) {
 		g.registry.Set(registrytest.Faults{StallAfter: 5 << 20})
 		nodes := g.start()
 		done := make(chan error, 1)
-		go func() { done <- nodes[1].Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil) }()
+		go func() {
+			done <- nodes[1].Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true}, nil)
+		}()
 		asks := func() (bool, int64) {
 			all := nodes[1].Transfers()
 			return len(all) > 0 && all[0].Upstream, g.registry.Sent(weights)
@@ -623,7 +626,9 @@ func TestAModelOfManyBlobsComesAFewBlobsAtATime(t *testing.T) {
 		g.registry.Set(registrytest.Faults{StallAfter: 1000})
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()
-		go func() { _ = nodes[1].Fetch(ctx, FetchRequest{Name: "stalls", Digest: m.Model}, nil) }() // it never ends
+		go func() {
+			_ = nodes[1].Fetch(ctx, FetchRequest{Name: "stalls", Digest: m.Model, usesRegistry: true}, nil)
+		}() // it never ends
 		supplies := func() (begun, stalled int) {
 			nodes[1].mu.Lock()
 			defer nodes[1].mu.Unlock()

@@ -77,7 +77,7 @@ func (m *Models) checkOllamaVersion(ctx context.Context, j *job, name manifest.N
 	}
 
 	if slices.Contains(j.missing, config.Digest) {
-		s, done := m.supplier.Get(config, name)
+		s, done := m.supplier.Get(config, m.originOf(j, name))
 		defer done()
 		if err := m.awaitComplete(ctx, j, s); err != nil {
 			return err

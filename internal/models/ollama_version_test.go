@@ -86,7 +86,7 @@ func TestANodeRefusesAModelThatItsOllamaIsTooOldFor(t *testing.T) {
 					n.write("other", 1000, 1)
 				})[0]
 				m := g.publishForNewOllama("m")
-				err := old.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil)
+				err := old.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true}, nil)
 				if _, there := old.localModel("m:latest"); there || err == nil || !strings.Contains(err.Error(), upgradeOld) {
 					t.Errorf("installed: %v: %v", there, err)
 				}

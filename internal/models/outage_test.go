@@ -22,7 +22,7 @@ func withDownload(t *testing.T, weights []byte, test func(t *testing.T, n *membe
 		m := g.publish("m", weights, some(300, 4))
 		n := g.start(func(n *member) { n.write("other", 1000, 1) })[0]
 		until(t, "the engine's folder", func() bool { return n.stock.Folder() != nil })
-		test(t, n, g.registry, FetchRequest{Name: "m", Digest: m.Model})
+		test(t, n, g.registry, FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true})
 	})
 }
 

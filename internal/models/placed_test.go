@@ -30,7 +30,7 @@ func (n *member) holdsStill(name string, m manifest.Manifest) {
 func (n *member) place(name string, m manifest.Manifest) {
 	n.g.t.Helper()
 	n.learnAll(name)
-	if err := n.Fetch(n.g.t.Context(), FetchRequest{Name: name, Digest: m.Model}, nil); err != nil {
+	if err := n.Fetch(n.g.t.Context(), FetchRequest{Name: name, Digest: m.Model, usesRegistry: true}, nil); err != nil {
 		n.g.t.Fatal(err)
 	}
 	n.hasSoon(name, m)
@@ -188,7 +188,7 @@ func TestANodeLetsTheClusterTouchOnlyWhatTheClusterPutThere(t *testing.T) {
 				newer := g.publish("m", some(3000, 5), some(300, 6))
 				b.learnAll("m")
 				g.want("m", newer)
-				if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model}, nil); (err != nil) != tc.stays {
+				if err := b.Fetch(t.Context(), FetchRequest{Name: "m", Digest: newer.Model, usesRegistry: true}, nil); (err != nil) != tc.stays {
 					t.Errorf("to have it replaced: %v", err)
 				}
 				if left := b.has("m", is) == nil; left != tc.stays {

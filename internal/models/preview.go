@@ -13,12 +13,16 @@ import (
 )
 
 // Preview returns a model's digest and what is known of its size, and downloads only its headers. It asks the registry only if no
-// Ollama of the cluster has the name. The error is cluster.ErrUnknownModel if the registry does not know the name either.
+// Ollama of the cluster has the name, and it was not placed without a pull. The error is cluster.ErrUnknownModel if nobody knows the name.
 func (m *Models) Preview(ctx context.Context, text string) (cluster.Model, error) {
 	key := cluster.CanonicalModel(text)
 	if held, _ := m.deps.View().Chosen(key, "/api/tags"); held.Digest != "" {
 		held, _ = portableVariant(m.deps.View(), held)
 		return held, nil
+	}
+
+	if desired, isDesired := m.deps.State().DesiredModel(key); isDesired && !desired.IsResolved() {
+		return cluster.Model{}, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+text)
 	}
 
 	name, err := manifest.ParseName(text)

@@ -18,6 +18,11 @@ func (m *Models) CanPullInstead(ctx context.Context, name string) bool {
 		return false
 	}
 
+	// `ollama show` cannot be told from `ollama run`, so no registry is asked for a model that was placed without a pull.
+	if desired, isDesired := m.deps.State().DesiredModel(name); isDesired && !desired.IsResolved() {
+		return false
+	}
+
 	held, _ := view.Chosen(name, "/api/tags")
 	_, isOllama := m.deps.EngineModels()
 	canRunHere := isOllama && view.SelfNode().HasMemoryFor(held.MemoryNeeded(cluster.UsualContext))

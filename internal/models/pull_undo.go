@@ -120,6 +120,7 @@ func (m *Models) revert(ctx context.Context, u undo) error {
 		Model:    previous.Name,
 		Digest:   &previous.Digest,
 		Made:     previous.Made,
+		Resolved: previous.Resolved,
 		Replaces: previous.Replaces,
 		Source:   &previous.Source,
 		Seen:     current.Version,

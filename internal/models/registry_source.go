@@ -54,7 +54,7 @@ func (s source) Open(ctx context.Context, model, digest string, offset, length i
 	if err != nil {
 		return nil, err
 	}
-	origin, ok := s.m.fetchedName(model)
+	origin, ok := s.m.fetchedOrigin(model)
 	if !ok {
 		return nil, fmt.Errorf("blob %s: model %s is not being fetched: %w", short(digest), short(model), registry.ErrNotHeld)
 	}

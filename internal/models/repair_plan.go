@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
 // repairPlan lists the names and blobs that the repair of a damaged blob affects.
@@ -89,18 +90,13 @@ func (m *Models) usesAnyBlob(modelDigest string, blobs map[string]bool) bool {
 	return slices.ContainsFunc(m.blobsOf(modelDigest), func(b manifest.Blob) bool { return blobs[b.Digest] })
 }
 
-// isReplaceable reports whether intact copies of the bad blobs are available: from members or, for a desired model,
+// isReplaceable reports whether intact copies of the bad blobs are available: from members or, for a pulled model,
 // perhaps from the registry.
 func (m *Models) isReplaceable(plan repairPlan) bool {
-	isUndesired := func(name FetchRequest) bool {
-		desired, ok := m.deps.State().DesiredModel(name.Name)
-		return !ok || desired.Digest != name.Digest
+	hasNoCopy := func(b manifest.Blob) bool {
+		mayBeInRegistry := slices.ContainsFunc(m.originsForRepair(plan, b, ""), func(o supply.Origin) bool { return o.MayAskRegistry() })
+		return !mayBeInRegistry && m.supplier.Holders(b.Digest) == 0 && !m.inSpool(b)
 	}
-	if allDesired := !slices.ContainsFunc(plan.names, isUndesired); allDesired {
-		return true
-	}
-
-	hasNoCopy := func(b manifest.Blob) bool { return m.supplier.Holders(b.Digest) == 0 && !m.inSpool(b) }
 	return !slices.ContainsFunc(plan.bad, hasNoCopy)
 }
 

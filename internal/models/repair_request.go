@@ -192,7 +192,7 @@ func (r *repairRequest) restore(ctx context.Context, plan repairPlan) error {
 		return received
 	})
 
-	err := r.m.repair(ctx, plan, func() error {
+	err := r.m.repair(ctx, plan, r.name, func() error {
 		left := r.hasLeft()
 		r.hasDeleted = left == nil
 		r.begin("reinstalling", nil, func() int64 { return 0 })

@@ -4,9 +4,12 @@ import (
 	"context"
 	"errors"
 	"io"
+	"slices"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
+	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
 // This file has the first step of a repair, which brings blobs into the spool.
@@ -17,13 +20,12 @@ func (m *Models) inSpool(b manifest.Blob) bool {
 	return err == nil && partial.Missing() == 0
 }
 
-// fetchIntactBlob downloads an intact copy of a bad blob into the spool. It tries the registry under every name that uses the blob, since
-// a user may have copied a model to a name that no registry knows.
-func (m *Models) fetchIntactBlob(ctx context.Context, plan repairPlan, b manifest.Blob) error {
-	var errs []error
+// originsForRepair returns the models under whose names a repair looks for a bad blob, in order. requested is the model that a user wants
+// repaired, or "". Only then may every name go to its registry, since a user may have copied a model to a name that no registry knows.
+func (m *Models) originsForRepair(plan repairPlan, b manifest.Blob, requested string) []supply.Origin {
+	var pulled, named, others []supply.Origin
 	for _, affected := range plan.names {
-		model, _ := m.stock.Model(affected.Digest)
-		if _, has := model.Blob(b.Digest); !has {
+		if !m.usesAnyBlob(affected.Digest, map[string]bool{b.Digest: true}) {
 			continue
 		}
 
@@ -32,11 +34,30 @@ func (m *Models) fetchIntactBlob(ctx context.Context, plan repairPlan, b manifes
 		if desired, ok := m.deps.State().DesiredModel(affected.Name); ok && desired.Digest == affected.Digest {
 			text = desired.Name
 		}
-		origin, err := manifest.ParseName(text)
+		name, err := manifest.ParseName(text)
 		if err != nil {
 			continue
 		}
 
+		isResolved := m.isResolved(affected.Name, affected.Digest)
+		origin := supply.Origin{Name: name, MayAskRegistry: func() bool { return isResolved || requested != "" }}
+		switch {
+		case isResolved:
+			pulled = append(pulled, origin)
+		case cluster.CanonicalModel(affected.Name) == cluster.CanonicalModel(requested):
+			named = append(named, origin)
+		default:
+			others = append(others, origin)
+		}
+	}
+	return slices.Concat(pulled, named, others)
+}
+
+// fetchIntactBlob downloads an intact copy of a bad blob into the spool, under the first of its origins that works.
+func (m *Models) fetchIntactBlob(ctx context.Context, b manifest.Blob, origins []supply.Origin) error {
+	var errs []error
+	for _, origin := range origins {
+		var err error
 		s, done := m.supplier.Get(b, origin)
 		select {
 		case <-s.Done():

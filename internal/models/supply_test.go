@@ -16,6 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
+	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
 func TestABlobThatTheRegistryHasWrongIsNotDownloadedAgainAndAgain(t *testing.T) {
@@ -30,7 +31,7 @@ func TestABlobThatTheRegistryHasWrongIsNotDownloadedAgainAndAgain(t *testing.T) 
 		n := w.node("a", newShelf(t), t.TempDir(), r)
 		b := manifest.Blob{Digest: manifest.DigestOf(weights), Size: int64(len(weights))}
 		get := func(from string) error {
-			s, release := n.supplier.Get(b, mustName(t, from))
+			s, release := n.supplier.Get(b, pulledOrigin(t, from))
 			defer release()
 			<-s.Done()
 			return s.Err()
@@ -172,7 +173,7 @@ func TestTheRegistryIsNotBarredForAnothersBytes(t *testing.T) {
 		m := g.publish("m", data, some(300, 4))
 		n := g.start(func(n *member) { leave(t, n.data, data, true, 0) })[0]
 		for i := range 2 {
-			if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model}, nil); err != nil {
+			if err := n.Fetch(t.Context(), FetchRequest{Name: "m", Digest: m.Model, usesRegistry: true}, nil); err != nil {
 				t.Errorf("try %d: %v", i+1, err)
 			}
 		}
@@ -225,7 +226,7 @@ func TestWhoHasABlobAndGivesNothingIsNotWaitedForForEver(t *testing.T) {
 				ctx, cancel := context.WithTimeout(t.Context(), 6*time.Hour)
 				defer cancel()
 				began := time.Now()
-				err := a.Fetch(ctx, FetchRequest{Name: "m", Digest: model}, nil)
+				err := a.Fetch(ctx, FetchRequest{Name: "m", Digest: model, usesRegistry: true}, nil)
 				t.Logf("after %v: %v", time.Since(began), err)
 				if errors.Is(err, context.DeadlineExceeded) || upstream && err != nil {
 					t.Errorf("after %v: %v", time.Since(began), err)
@@ -252,4 +253,9 @@ func TestACopyForARepairEndsWithTheNode(t *testing.T) {
 			t.Errorf("%d of %d bytes were copied after the end: %v", came, m.Blobs[0].Size, err)
 		}
 	})
+}
+
+// pulledOrigin returns the origin of a model that a user has pulled.
+func pulledOrigin(t *testing.T, name string) supply.Origin {
+	return supply.Origin{Name: mustName(t, name), MayAskRegistry: func() bool { return true }}
 }

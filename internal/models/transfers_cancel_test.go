@@ -142,7 +142,7 @@ func TestACancelKeepsTheFilesThatAStoppedPullCanResume(t *testing.T) {
 		twin := g.publish("twin", some(8<<20, 5), some(300, 7))
 		ctx, leave := context.WithTimeout(t.Context(), 15*time.Second)
 		defer leave()
-		if err := b.Fetch(ctx, FetchRequest{Name: "twin", Digest: twin.Model, isForUser: true}, nil); !errors.Is(err, context.DeadlineExceeded) {
+		if err := b.Fetch(ctx, FetchRequest{Name: "twin", Digest: twin.Model, isForUser: true, usesRegistry: true}, nil); !errors.Is(err, context.DeadlineExceeded) {
 			t.Fatalf("got %v, want a pull that is still running when its user leaves", err)
 		}
 

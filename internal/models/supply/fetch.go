@@ -24,7 +24,7 @@ import (
 //  1. Peers that can send all or a part of the blob: see tryPeers.
 //  2. A peer that cannot read its engine's folder. Its blobs are called locked, and its engine must first push the blob into that peer's
 //     spool: see tryPush.
-//  3. The model's registry. The leader grants a lease, so that only one node downloads the blob: see tryRegistry.
+//  3. The model's registry, if an Origin allows that. The leader grants a lease, so that only one node downloads the blob: see tryRegistry.
 
 const (
 	// LookEvery is how often this node looks for peers that have a blob.
@@ -114,6 +114,10 @@ func (x *Supplier) tryBestSource(ctx context.Context, s *Supply, state *fetchSta
 	}
 	if len(peers.locked) > 0 {
 		return retryLater, x.tryPush(ctx, s.Blob.Digest, peers.locked, state.pushAskedAt)
+	}
+
+	if !x.chooseOrigin(s) {
+		return x.doWithoutRegistry(s, state)
 	}
 
 	// The leader grants no lease while a peer has the whole blob, so it must be told which peers cannot deliver it.
@@ -221,12 +225,17 @@ func (x *Supplier) takeOver(ctx context.Context, s *Supply) {
 
 // noSourceError returns the error for a blob that neither a peer nor the registry has.
 func (x *Supplier) noSourceError(s *Supply) error {
-	why := "no node can send it: start a node that has the model, or pull it again"
-	if len(s.bannedPeers) > 0 {
-		banned := slices.Min(slices.Collect(maps.Keys(s.bannedPeers)))
-		why = "it is corrupted on node " + x.deps.Peers.Name(banned) + ": pull or create the model again"
-	}
+	why := x.whyNoPeer(s, "start a node that has the model, or pull it again")
 	return cluster.Explained(upstream.ErrNoModel, fmt.Sprintf("a file of %s is missing at %s, and %s", s.origin, x.hostOf(s), why))
+}
+
+// whyNoPeer says why no peer has provided a blob. The advice is for the case that none has it.
+func (x *Supplier) whyNoPeer(s *Supply, advice string) string {
+	if len(s.bannedPeers) == 0 {
+		return "no node can send it: " + advice
+	}
+	banned := slices.Min(slices.Collect(maps.Keys(s.bannedPeers)))
+	return "it is corrupted on node " + x.deps.Peers.Name(banned) + ": pull or create the model again"
 }
 
 // hostOf returns the host of the registry that has the blob.

@@ -1,8 +1,9 @@
 // Package supply fetches blobs, the files of models, into this node's spool, its folder for blobs in transit.
 //
 // A blob comes from the peers that have it, from several at once. If no peer has it, one node of the cluster
-// downloads it from the registry that the model's name stands for: the leader gives that node a lease (lease.go). All
-// callers that need a blob on this node share one Supply. All downloads of the cluster share one speed limit (bandwidth.go).
+// downloads it from the registry that the model's name stands for, if a caller allows that (origin.go). The leader gives that node a
+// lease (lease.go). All callers that need a blob on this node share one Supply. All downloads of the cluster share one speed limit
+// (bandwidth.go).
 //
 // Start reading at Supplier.Get, then Supplier.fetch.
 package supply
@@ -11,6 +12,7 @@ import (
 	"context"
 	"errors"
 	"log/slog"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -72,7 +74,6 @@ func New(deps Deps) *Supplier {
 // Supply is the fetch of one blob into the spool.
 type Supply struct {
 	Blob        manifest.Blob
-	origin      manifest.Name // the model whose registry has the blob
 	startedAt   time.Time
 	cancel      context.CancelCauseFunc
 	coming      chan struct{}
@@ -81,12 +82,13 @@ type Supply struct {
 	previous    *Supply // an earlier Supply of the same blob that was cancelled and has not ended yet
 
 	// Only the goroutine of the Supply uses these.
+	origin       manifest.Name    // the model that messages name, and whose registry is asked
 	suspects     []cluster.NodeID // peers of which one sent wrong bytes
 	startedEmpty bool             // the transfer began with no pieces, so all stored pieces are from it
 	outage       outage
 
 	// The lock of the Supplier guards these.
-	users        int
+	origins      []*Origin // one for each caller that needs the blob
 	partial      *blob.Partial
 	transfer     *exchange.Transfer
 	bannedPeers  map[cluster.NodeID]bool // nodes that sent wrong bytes
@@ -96,18 +98,17 @@ type Supply struct {
 	err          error
 }
 
-// Get joins the Supply of a blob, or begins it. The caller calls done when it does not need the blob any more. Origin
-// is a model that has the blob.
-func (x *Supplier) Get(b manifest.Blob, origin manifest.Name) (s *Supply, done func()) {
+// Get joins the Supply of a blob, or begins it. The caller calls done when it does not need the blob any more.
+func (x *Supplier) Get(b manifest.Blob, origin Origin) (s *Supply, done func()) {
 	x.mu.Lock()
 	defer x.mu.Unlock()
 
 	// A Supply without users has been cancelled, and cannot be joined.
 	s = x.supplies[b.Digest]
-	if s == nil || s.users == 0 || s.ended() {
+	if s == nil || len(s.origins) == 0 || s.ended() {
 		s = &Supply{
 			Blob:        b,
-			origin:      origin,
+			origin:      origin.Name,
 			startedAt:   time.Now(),
 			previous:    s,
 			bannedPeers: map[cluster.NodeID]bool{},
@@ -119,14 +120,14 @@ func (x *Supplier) Get(b manifest.Blob, origin manifest.Name) (s *Supply, done f
 		x.begin(s)
 	}
 
-	s.users++
+	s.origins = append(s.origins, &origin)
 	releaseBlob := x.deps.Spool.Use(b.Digest)
 	return s, func() {
 		releaseBlob()
 
 		x.mu.Lock()
-		s.users--
-		if s.users == 0 {
+		s.origins = slices.DeleteFunc(s.origins, func(o *Origin) bool { return o == &origin })
+		if len(s.origins) == 0 {
 			s.cancel(ErrUndesired)
 		}
 		isUnused := x.forget(s)
@@ -174,7 +175,7 @@ func (x *Supplier) begin(s *Supply) {
 
 // forget drops a Supply if it has ended and nobody needs it, and reports whether it did. The caller holds the lock.
 func (x *Supplier) forget(s *Supply) bool {
-	if s.users > 0 || !s.ended() || x.supplies[s.Blob.Digest] != s {
+	if len(s.origins) > 0 || !s.ended() || x.supplies[s.Blob.Digest] != s {
 		return false
 	}
 	delete(x.supplies, s.Blob.Digest)
