@@ -81,6 +81,14 @@ func TestRealDocker(t *testing.T) {
 
 	joinsAfterAnInvitation(t, studio, tower)
 	tower.awaits(inOllama+"list", "story") // the restored placement asks for two replicas
+
+	// A command in the container is that of the node's owner, who may delete another machine's original.
+	tower.must(inOllama + "cp story diary")
+	studio.awaits(inNode+"models", "diary")
+	studio.must(inNode + "rm diary --everywhere --yes")
+	if list := tower.must(inOllama + "list"); strings.Contains(list, "diary") {
+		t.Errorf("after rm --everywhere in studio's container: got tower's original, want none:\n%s", list)
+	}
 }
 
 // writeComposeSettings replaces the configuration file beside a compose.yaml as most editors do: by renaming a new file.

@@ -84,6 +84,12 @@ func TestTheImageWithTheComposeFile(t *testing.T) {
 		return strings.Count(text, "off: the engine runs in another container") == 2 && !strings.Contains(text, "cache on")
 	})
 
+	// A command in the container is that of the node's owner, who may delete another machine's original.
+	running["tower"]["ollamamax"].must("ollamamax rm mine --everywhere --yes")
+	if text, err := ollama.exec(newest(t) + " show mine"); err == nil {
+		t.Errorf("after rm --everywhere in tower's container: got studio's original, want none:\n%s", text)
+	}
+
 	if node.stop(t); node.err != nil {
 		t.Errorf("after SIGTERM: %v", node.err)
 	}
