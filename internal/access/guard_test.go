@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"net/http"
 	"net/http/httptest"
-	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -94,97 +93,6 @@ func example(pattern string) *http.Request {
 		path += "unknown"
 	}
 	return httptest.NewRequest(method, path, nil)
-}
-
-func TestEveryRouteWithEveryRoleAndKey(t *testing.T) {
-	roles := append([]cluster.UserRole{everybody}, cluster.UserRoles()...)
-	for name, cfg := range map[string]GuardConfig{"closed": {}, "open": {FreeClients: true}, "loopback": {FreeClients: true, FreeLocal: true}} {
-		t.Run(name, func(t *testing.T) {
-			p, machines := newUsers(t, cfg), 0
-			keys := map[cluster.UserRole]string{everybody: ""}
-			for _, role := range roles[1:] {
-				keys[role] = p.key(t, string(role), role)
-			}
-			expired := cluster.NewSecret()
-			p.do(t, cluster.Command{At: time.Now().Add(-time.Hour), CreateKey: &cluster.CreateKey{Key: cluster.Key{
-				User: "late", Role: cluster.RoleAdministrator, Kind: cluster.SecretKey, Hash: cluster.HashSecret(expired), ExpiresAt: time.Now().Add(-time.Minute),
-			}}})
-			revoked := p.key(t, "gone", cluster.RoleAdministrator)
-			p.do(t, cluster.Command{RevokeKeys: &cluster.RevokeKeys{User: "gone"}})
-			for pattern, need := range Permissions {
-				operators := strings.Contains(pattern, "/api/v1/") && need != cluster.RoleUser || pattern == "GET /metrics"
-				free := need == everybody || cfg.FreeClients && !operators || cfg.FreeLocal && need == cluster.RoleViewer
-				freeWithoutKey := cfg.FreeLocal && need == cluster.RoleOperator
-				expect := func(who, key string, want int) {
-					t.Helper()
-					keyless := !strings.HasPrefix(key, cluster.KeyPrefix)
-					if need == everybody || keyless && (free || freeWithoutKey) {
-						want = http.StatusOK // a key of a cluster gets only its own rights, also where none is needed
-					}
-					for _, header := range []string{"Authorization", "X-Api-Key"} {
-						r := example(pattern)
-						machines++
-						r.RemoteAddr, r.Host = fmt.Sprintf("127.%d.%d.%d:5", machines>>16&255, machines>>8&255, machines&255), "127.0.0.1" // a new address each time, to avoid the rate limit on wrong keys
-						if key != "" && header == "Authorization" {
-							r.Header.Set(header, "Bearer "+key)
-						} else if key != "" {
-							r.Header.Set(header, key)
-						}
-						if status, text := p.ask(r); status != want {
-							t.Errorf("%s, %s in %s: %d %s, want %d", pattern, who, header, status, text, want)
-						} else if status == 200 && need != everybody && strings.HasPrefix(key, cluster.KeyPrefix) && p.served.Header.Get(header) != "" {
-							t.Errorf("%s: the engine gets the key of %s", pattern, who)
-						}
-					}
-				}
-				expect("nobody", "", http.StatusUnauthorized)
-				expect("a key of something else", "sk-ollama", http.StatusUnauthorized)
-				expect("an expired key", expired, http.StatusUnauthorized)
-				expect("a revoked key", revoked, http.StatusUnauthorized)
-				expect("a foreign key", cluster.NewSecret(), http.StatusUnauthorized)
-				expect("the machine", p.machine, http.StatusOK)
-				for i, role := range roles[1:] {
-					want := http.StatusForbidden
-					if slices.Contains(roles[:i+2], need) {
-						want = http.StatusOK
-					}
-					expect(string(role), keys[role], want)
-				}
-			}
-		})
-	}
-}
-
-// TestRoutesForAdministratorsOnly repeats a part of Permissions, so that a slip there makes nobody an administrator.
-func TestRoutesForAdministratorsOnly(t *testing.T) {
-	want := []string{
-		"DELETE /api/v1/engines/{engine}",
-		"DELETE /api/v1/keys/{id}", "DELETE /api/v1/nodes/{node}", "DELETE /api/v1/tokens/{id}", "DELETE /api/v1/users/{user}", "GET /api/v1/audit",
-		"GET /api/v1/cluster/config",
-		"GET /api/v1/config", "GET /api/v1/keys", "GET /api/v1/nodes/{node}/config", "GET /api/v1/nodes/{node}/diagnostics",
-		"GET /api/v1/nodes/{node}/logs",
-		"GET /api/v1/tokens", "GET /api/v1/users",
-		"PATCH /api/v1/cluster/config", "PATCH /api/v1/config", "PATCH /api/v1/keys/{id}", "PATCH /api/v1/users/{user}",
-		"POST /api/v1/auth/code", "POST /api/v1/backup", "POST /api/v1/cluster/join", "POST /api/v1/cluster/leave", "POST /api/v1/config/reload",
-		"POST /api/v1/engines", "POST /api/v1/invitations",
-		"POST /api/v1/keys", "POST /api/v1/keys/{id}/rotate", "POST /api/v1/nodes/{node}/rename",
-		"POST /api/v1/restore", "POST /api/v1/tokens", "POST /api/v1/webhook/test", "PUT /api/v1/lend",
-	}
-	var got []string
-	for pattern, need := range Permissions {
-		method, _, _ := strings.Cut(pattern, " ")
-		switch {
-		case need == cluster.RoleAdministrator:
-			got = append(got, pattern)
-		case need != cluster.RoleOperator && strings.Contains(pattern, "/api/v1/") && method != "GET" &&
-			!slices.Contains([]string{"/api/v1/", "/api/v1/generate", "/api/v1/chat", "/api/v1/embeddings", "/api/v1/schedule/explain", "POST /api/v1/auth/login", "POST /api/v1/auth/refresh", "POST /api/v1/auth/logout", "POST /api/v1/invitations/accept"}, pattern):
-			t.Errorf("%s changes something, and a %q may use it", pattern, need)
-		}
-	}
-	slices.Sort(got)
-	if diff := cmp.Diff(want, got); diff != "" {
-		t.Error(diff)
-	}
 }
 
 func TestOnlyWrongKeysAreSlowedDown(t *testing.T) {

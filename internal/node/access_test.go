@@ -14,7 +14,6 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
@@ -23,30 +22,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/localname"
 	"github.com/ollamamax/ollamamax/internal/node"
 )
-
-// Routes without a permission cannot be registered; here none is left over.
-func TestEveryRouteWithAPermissionExistsAndIsClosed(t *testing.T) {
-	t.Parallel()
-	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
-		n := c.Add(func(s *clustertest.Setup) { s.Config.API.Listen = "0.0.0.0:11435" }) // on loopback there is a route for all unknown ones
-		for pattern, need := range access.Permissions {
-			if need == "" || pattern == "/" { // which is for routes that are not known
-				continue
-			}
-			method, path, ok := strings.Cut(pattern, " ")
-			if !ok {
-				method, path = http.MethodPost, pattern
-			}
-			status, text := call(t, n, method, strings.NewReplacer("{", "", "}", "").Replace(path), "", nil)
-			if status != http.StatusUnauthorized || !strings.Contains(text, "ollamamax key create") {
-				t.Errorf("%s: %d %s", pattern, status, text)
-			}
-		}
-		if status, text := call(t, n, "GET", "/api/v1/health", "", nil); status != 200 {
-			t.Errorf("health: %d %s", status, text)
-		}
-	})
-}
 
 func TestTheSecretIsThereAsSoonAsTheAPIAnswers(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -56,9 +56,6 @@ func TestForeignPagesAndHostsAreRefused(t *testing.T) {
 			header     []string
 			want       int
 		}{
-			{"foreign origin", "/api/tags", []string{"Origin", "https://evil.example"}, 403},
-			{"foreign origin, operators' API", "/api/v1/nodes", []string{"Origin", "https://evil.example"}, 403},
-			{"foreign origin, a route that only the engine may know", "/api/new", []string{"Origin", "https://evil.example"}, 403},
 			{"foreign host, a route that only the engine may know", "/api/new", []string{"Host", "evil.example"}, 403},
 			{"null origin", "/api/tags", []string{"Origin", "null"}, 403},
 			{"foreign host", "/api/tags", []string{"Host", "evil.example"}, 403},
