@@ -141,10 +141,11 @@ func TestADeletionCoversNoOriginalAndAUsedReplicaOnlyIfItIsForTheCluster(t *test
 
 func TestThePreviousReleaseGetsNoFieldThatItWouldIgnore(t *testing.T) {
 	plain := Desired{Name: "m", Digest: digestOf(0), Replicas: 2}
-	owned := Desired{Name: "m", Digest: digestOf(0), Replicas: 2, Source: "a", Stays: true, Counted: true}
+	owned := Desired{Name: "m", Digest: digestOf(0), Replicas: 2, Source: "a", Stays: true, Counted: true, Resolved: ref(true)}
 	for name, tc := range map[string]struct{ command, want Command }{
 		"a source":  {Command{Place: &Place{Model: "m", Source: ref(NodeID(""))}}, Command{Place: &Place{Model: "m"}}},
 		"stays":     {Command{Place: &Place{Model: "m", Stays: ref(true)}}, Command{Place: &Place{Model: "m"}}},
+		"a lookup":  {Command{Place: &Place{Model: "m", Resolved: ref(true)}}, Command{Place: &Place{Model: "m"}}},
 		"a count":   {Command{Place: &Place{Model: "m", Counted: true}}, Command{Place: &Place{Model: "m"}}},
 		"a restore": {Command{Restore: &Restore{Models: []Desired{owned}}}, Command{Restore: &Restore{Models: []Desired{plain}}}},
 	} {
@@ -174,6 +175,30 @@ func TestWhatThePreviousReleaseReportsAsPulledOrCreatedIsAnOriginal(t *testing.T
 		got.ReadMarksOfPreviousRelease()
 		if !reflect.DeepEqual(got, tc.want) {
 			t.Errorf("got %+v for %+v, want %+v", got, tc.reported, tc.want)
+		}
+	}
+}
+
+func TestOnlyTheDigestThatAPullHasFoundCountsAsResolved(t *testing.T) {
+	first := digestOf(0)
+	second := digestOf(1)
+	desired := Desired{Name: "m"}
+	for _, step := range []struct {
+		name   string
+		change Place
+		want   bool
+	}{
+		{"an import is placed", Place{Digest: &first, Made: true}, false},
+		{"its digest is repeated", Place{Digest: &first}, false},
+		{"a pull finds it", Place{Resolved: ref(true)}, true},
+		{"it is pinned", Place{Pin: ref(true)}, true},
+		{"a create replaces it", Place{Digest: &second, Made: true}, false},
+		{"0.10.0 pulls another version", Place{Digest: &first}, true},
+		{"a variant is placed", Place{Digest: &second, Resolved: ref(false)}, false},
+	} {
+		desired = desired.changed(&step.change)
+		if got := desired.IsResolved(); got != step.want {
+			t.Errorf("after %s: got resolved %t, want %t", step.name, got, step.want)
 		}
 	}
 }

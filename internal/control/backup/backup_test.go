@@ -140,8 +140,8 @@ func TestAModelThatAnOllamaHadBeforeComesBackFromItsRegistry(t *testing.T) {
 	if lost := Lost(b, s, view); len(lost) != 1 || len(Lost(b, old, view)) != 0 {
 		t.Fatalf("lost: %+v", lost)
 	}
-	if change, result := Plan(b, s, view, map[string]bool{"m:latest": true}); len(change.Models) != 1 {
-		t.Errorf("%+v", result.Models)
+	if change, result := Plan(b, s, view, map[string]bool{"m:latest": true}); len(change.Models) != 1 || !change.Models[0].IsResolved() {
+		t.Errorf("got %+v and %+v, want a model that the nodes may download", change.Models, result.Models)
 	}
 	if change, result := Plan(b, s, view, nil); len(change.Models) != 0 || !strings.Contains(result.Models[0].Note, "ollamamax pull") {
 		t.Errorf("%+v", result.Models)
