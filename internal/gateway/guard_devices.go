@@ -141,7 +141,7 @@ func (g *Gateway) hidesOwnModel(ctx context.Context) bool {
 // nothing from devices, and does not say whether one has sent the request.
 func (g *Gateway) mustBeOpenToOldNode(x *exchange, req *request, own cluster.Target) error {
 	v := g.deps.View()
-	entry := v.Node(x.guest())
+	entry := v.Node(cluster.NodeID(x.guest()))
 	if entry == nil || entry.KnowsDevices() || entry.OpenPort == cluster.PortClosed {
 		return nil
 	}

@@ -27,12 +27,12 @@ func (p *planner) shareRefusal(n *cluster.Node, size int64) string {
 	return "the copies would take more than a quarter of its " + cluster.FormatSize(space) + " of free disk space"
 }
 
-// openPortRefusal says why a model that somebody has created must not go to a node unasked, or returns "". Devices reach the Ollama of an
+// openPortRefusal says why a model that somebody has created or imported must not go to a node unasked, or returns "". Devices reach the Ollama of an
 // open machine directly if the node has not taken its port over, or is down. A pulled model passes, because they could pull it there too.
 func (p *planner) openPortRefusal(n *cluster.Node, desired cluster.Desired) string {
 	v := p.in.View
 	source := v.Source(desired)
-	isPrivate := desired.Made && source != "" && !v.SharesWith(source, n.ID)
+	isPrivate := !desired.IsResolved() && source != "" && !v.SharesWith(source, n.ID)
 	if !isPrivate || n.OpenPort == cluster.PortClosed {
 		return ""
 	}
