@@ -19,7 +19,7 @@ import (
 // saysRemoved reports whether a node lists only itself, as removed.
 func saysRemoved(n *clustertest.Node) bool {
 	nodes := n.Status().Nodes
-	return len(nodes) == 1 && nodes[0].State == cluster.Removed
+	return len(nodes) == 1 && nodes[0].Left != ""
 }
 
 // awaitMembers waits until the cluster has settled, and fails the test unless a node then lists so many nodes and voters.
@@ -121,7 +121,9 @@ func TestARemovedNodeThatRunsGetsNowhere(t *testing.T) {
 		}
 		c.AwaitWithin(news, "b to say that it was removed", func() bool { return saysRemoved(removed) })
 		wantServed(t, removed, "at-b", removed)
-		command(t, removed, "token create", 1)
+		c.Await("b to found its own cluster", func() bool { return removed.State().Founded() })
+		command(t, removed, "drain a", 1, "no node named")
+		command(t, removed, "key create owner", 0)
 		awaitMembers(t, c, nodes[0], 2, 1)
 	})
 }

@@ -320,7 +320,7 @@ func TestAnOriginalSurvivesACommandAtABadMoment(t *testing.T) {
 			// This is what connect sends until it notices the removal.
 			pc := h.cluster.Node("pc")
 			h.send(withCLI, "mac", "alice", removePC, model)
-			h.cluster.Await("pc to learn of its removal", func() bool { return pc.View().SelfNode().State == cluster.Removed })
+			h.cluster.Await("pc to learn of its removal", func() bool { return pc.View().SelfNode().Left != "" })
 			h.header = http.Header{cluster.UnaddressedHeader: {"1"}}
 			if result := h.send(onNodesPort, "pc", "bob", command, model); !strings.Contains(result.output, "pc has left the cluster") {
 				h.Errorf("got %s, want a refusal that says why", result)

@@ -226,7 +226,7 @@ func (in *installation) plan(ctx context.Context, desired map[string]string) (er
 		return err
 	}
 	if !holdsPorts {
-		return withOllamaHostNote(in.cfg.CheckPortsFree(), in.cfg)
+		return withOllamaHostNote(checkStartPortsFree(*s, in.cfg), in.cfg)
 	}
 	if err := waitUntilIdle(ctx, in.cmd.ErrOrStderr(), *s); err != nil {
 		return err

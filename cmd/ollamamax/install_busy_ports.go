@@ -16,6 +16,15 @@ func mayHoldPorts(ctx context.Context, s service.Service) bool {
 	return s.IsActive() || s.IsPerUser() && runningVersion(ctx, s) != ""
 }
 
+// checkStartPortsFree returns an error if another program has a port that the node needs to start. A new node is alone, and does not
+// need the one for other nodes yet.
+func checkStartPortsFree(s service.Service, cfg config.Config) error {
+	if !cfg.ExpectsPeers() && !hasMembershipFile(s.Data) {
+		cfg.P2P.Listen = nil
+	}
+	return cfg.CheckPortsFree()
+}
+
 // checkNewPortFree returns an error if the installed service could not listen with its new settings. Without this check, an upgrade could
 // replace a running service by one that cannot start. The service holds its own ports, so only a changed API port can be tested.
 func checkNewPortFree(s service.Service, cfg config.Config) error {

@@ -172,7 +172,10 @@ func examineFirewall(ctx context.Context, self *cluster.Node) []doctor.Finding {
 	found := doctor.Firewall{State: state, IsPerUser: s.IsPerUser()}
 	if cfg, err := config.Load(s.Config); err == nil {
 		found.Clients = exposedPorts(cfg)
-		found.Nodes = nodePorts(cfg)
+		// A node that is alone has no addresses, because it does not listen for other nodes.
+		if len(self.P2PAddrs) > 0 {
+			found.Nodes = nodePorts(cfg)
+		}
 		return found.Diagnose()
 	}
 

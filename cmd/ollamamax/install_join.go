@@ -30,11 +30,7 @@ func join(ctx context.Context, c *api.Client, token string, consent joinConsent)
 		return false, err
 	}
 
-	switch {
-	case status.Removed():
-		return false,
-			fmt.Errorf("this node was removed from a cluster: run %s, and then this command again", asAdministrator("ollamamax uninstall"))
-	case status.ClusterID == t.ClusterID:
+	if status.ClusterID == t.ClusterID {
 		return false, nil
 	}
 

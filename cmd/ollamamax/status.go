@@ -53,7 +53,7 @@ func nodesCommand() *cobra.Command {
 func printSummary(w *tabwriter.Writer, s api.Status) {
 	// A removed node lists only itself, so there is nothing to count.
 	if s.Removed() {
-		fmt.Fprintln(w, "This node is no longer in the cluster.")
+		fmt.Fprintln(w, "This node is no longer in the cluster, and serves only its own models. Run `ollamamax doctor` for the next steps.")
 		return
 	}
 
@@ -96,9 +96,6 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 	printSummary(w, s)
 	fmt.Fprintln(w)
 	printNodes(w, s.Nodes, atTerminal)
-	if s.Removed() {
-		return
-	}
 
 	online := slices.DeleteFunc(slices.Clone(s.Nodes), func(n *cluster.Node) bool { return n.Condition == cluster.Dead })
 	if slices.ContainsFunc(online, hasLoadedModels) {

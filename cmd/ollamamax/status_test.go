@@ -54,8 +54,8 @@ func TestStatusListsMachinesAndTheirProblems(t *testing.T) {
 
 func TestStatusWithoutALeaderAndAfterLeaving(t *testing.T) {
 	for answer, want := range map[string]string{
-		`{"leader":"","quorum":false,"nodes":[{"name":"a","condition":"alive"},{"name":"b","condition":"suspect"}]}`:          "2 nodes, 1 up\nNo quorum: requests are still served, but configuration changes must wait.\n\nNAME ",
-		`{"leader":"b","quorum":false,"nodes":[{"name":"a","condition":"alive","state":"removed"}],"pending":[{"name":"b"}]}`: "This node is no longer in the cluster.\n\nNAME ",
+		`{"leader":"","quorum":false,"nodes":[{"name":"a","condition":"alive"},{"name":"b","condition":"suspect"}]}`: "2 nodes, 1 up\nNo quorum: requests are still served, but configuration changes must wait.\n\nNAME ",
+		`{"leader":"a","quorum":true,"nodes":[{"name":"a","condition":"alive","left":"left by itself"}]}`:            "This node is no longer in the cluster, and serves only its own models. Run `ollamamax doctor` for the next steps.\n\nNAME ",
 	} {
 		if out, _, err := startFakeNode(t, 200, answer).run(t, "status"); err != nil || !strings.HasPrefix(out, want) || strings.Contains(out, "on the local network") {
 			t.Errorf("%v\n%s", err, out)

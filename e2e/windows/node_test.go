@@ -60,6 +60,10 @@ func TestAPCWorksBesideALinuxNode(t *testing.T) {
 
 func (c *twoNodes) findEachOther(t *testing.T) {
 	c.node = c.pc.serve(t, "--config", "config.yaml")
+
+	// A node that is alone announces itself once it has a join token.
+	eventually(t, "the PC creates a token", func() bool { return c.pc.ollamamax(t, "token", "create").status == 0 })
+	c.nas.token(t)
 	for _, m := range []*machine{c.pc.machine, c.nas.machine} {
 		eventually(t, "each node has heard of the other", func() bool {
 			return gjson.Get(m.get(nodeURL+"/api/v1/cluster/status").body, "pending.#").Int() == 1

@@ -323,6 +323,8 @@ type Health struct {
 	NodeID    cluster.NodeID    `json:"node_id"`
 	Services  map[string]string `json:"services"` // ok, degraded or down, by name
 	Timestamp time.Time         `json:"timestamp"`
+	// HasLeft says that the node has left its cluster, and has had no API key or other member since.
+	HasLeft bool `json:"has_left,omitempty"`
 }
 
 // Plan is something that the leader does, or proposes to do, on another node.

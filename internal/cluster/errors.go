@@ -78,6 +78,8 @@ var ErrNewer = errors.New("written by a newer version of OllamaMax: upgrade this
 
 // These errors say why a node cannot join another cluster. They never pass between nodes, and have no code.
 var (
+	// ErrPortInUse means that another program has the port on which this node would listen for other nodes.
+	ErrPortInUse = errors.New("the port for other nodes is in use")
 	// ErrNotAlone means that the node's own cluster has, or had, other members.
 	ErrNotAlone = errors.New("this node's cluster has, or had, other members")
 	// ErrHasUsers means that the users of the node's own cluster would lose their keys.

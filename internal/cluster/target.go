@@ -136,10 +136,10 @@ func (t Target) Name() string {
 }
 
 // Serves reports whether the engine may get new requests. It also returns true for a suspect node and a silent engine: the scheduler
-// uses them only if there is no other. A removed node appears only in its own View, and serves its own clients.
+// uses them only if there is no other.
 func (t Target) Serves() bool {
 	n := t.Node
-	nodeServes := n.Condition != Dead && (n.State == Active || n.State == Removed)
+	nodeServes := n.Condition != Dead && n.State == Active
 	if !nodeServes || t.Engine == nil || t.Standby {
 		return false
 	}

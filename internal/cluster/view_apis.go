@@ -96,7 +96,7 @@ func (v *View) ServingAddrs() (all []netip.Addr) {
 	}
 
 	for _, node := range v.Nodes {
-		serves := node.Condition != Dead && node.State == Active
+		serves := node.Condition != Dead && node.State == Active && node.Left == ""
 		addr, isExposed := node.OnNetwork()
 		if isExposed && serves && addr.Port() == own.Port() {
 			all = append(all, addr.Addr().Unmap())

@@ -120,4 +120,4 @@ func sameEngine(a, b cluster.EngineState) bool {
 	return a.Engine.Condition == b.Engine.Condition && slices.EqualFunc(a.Models, b.Models, sameModel)
 }
 
-func isMember(v *cluster.View) bool { return v.SelfNode().State != cluster.Removed }
+func isMember(v *cluster.View) bool { return v.SelfNode().Left == "" }

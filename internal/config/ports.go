@@ -3,6 +3,7 @@ package config
 import (
 	"fmt"
 	"net"
+	"slices"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/netx"
@@ -15,6 +16,16 @@ func ListenError(addr string, err error) error {
 		return fmt.Errorf("listen on %s: the port is in use: stop the program that uses it (another ollamamax?), or choose another port with --listen", addr)
 	}
 	return fmt.Errorf("listen on %s: %w: choose another address with --listen", addr, err)
+}
+
+// ExpectsPeers reports whether the configuration asks for the port for other nodes. If it does not, a node that is alone keeps it closed.
+func (c Config) ExpectsPeers() bool {
+	namesPort := c.Sources["p2p.listen"] != "" || !slices.Equal(c.P2P.Listen, Default().P2P.Listen)
+	joins := c.Cluster.Join != "" || c.Cluster.Secret != ""
+
+	// The first join token must have the public address already, and finding it takes an open port and some time.
+	findsPublicAddr := c.P2P.PortMapping || len(c.P2P.STUNServers) > 0
+	return namesPort || joins || findsPublicAddr
 }
 
 // CheckPortsFree returns an error if another program listens on one of the configuration's TCP ports.

@@ -87,8 +87,19 @@ func setKey(h http.Header, key string) {
 }
 
 // checkStatus returns an error if the request should fail over. That is so after a status of 502 to 504, if this node cannot serve
-// requests and another one can. The node may be stopping, or dead behind a proxy.
+// requests and another one can. The node may be stopping, or dead behind a proxy. It is also so if this node refuses the saved key, and
+// another one accepts it or this one says that it has left the cluster.
 func (c *Connection) checkStatus(ctx context.Context, url string, status int) error {
+	isRefusal := status == http.StatusUnauthorized || status == http.StatusForbidden
+	if isRefusal && c.checkKey(ctx, url) != nil {
+		if _, ok := c.switchToAccepting(ctx, url); ok {
+			return fmt.Errorf("refused the API key with status %d", status)
+		}
+		if err := c.probe(ctx, url, probeTimeout).err; errors.Is(err, errRemoved) {
+			return err
+		}
+	}
+
 	unavailable := status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout
 	if !unavailable || c.probe(ctx, url, probeTimeout).ready {
 		return nil

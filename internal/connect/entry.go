@@ -70,7 +70,28 @@ func (c *Connection) findEntry(ctx context.Context, except []string) (address, e
 	if found.err != nil {
 		return address{}, found.err
 	}
+	c.setEntry(found)
+	return found.address, nil
+}
 
+// switchToAccepting makes a node that accepts the saved key the entry node, in place of one that refuses it, and reports whether there is
+// one. A node that has left the cluster refuses the key, and may be in use as a cluster of its own.
+func (c *Connection) switchToAccepting(ctx context.Context, refusing string) (address, bool) {
+	except := []string{refusing}
+	for {
+		found := c.search(ctx, "", except)
+		if !found.ready {
+			return address{}, false
+		}
+		if c.checkKey(ctx, found.url) == nil {
+			c.setEntry(found)
+			return found.address, true
+		}
+		except = append(except, found.url)
+	}
+}
+
+func (c *Connection) setEntry(found probeResult) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	isFirstEntry := c.checkedAt.IsZero()
@@ -81,7 +102,6 @@ func (c *Connection) findEntry(ctx context.Context, except []string) (address, e
 	c.route = found.route
 	// Round(0) strips the monotonic clock, which may stop while the machine sleeps.
 	c.checkedAt = time.Now().Round(0)
-	return c.entry, nil
 }
 
 // search returns the first ready node that responds, or else any that does. If none does, the result has the most helpful error.
@@ -150,8 +170,12 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 	if i < 0 {
 		return probeResult{err: cmp.Or(err, notANode(url))}
 	}
+	if health.HasLeft {
+		c.dropEntry(url)
+		return probeResult{err: removedError(url)}
+	}
 
-	// A node that has no quorum although it reaches all its peers may have been removed from the cluster.
+	// A node of release 0.10.0 that has no quorum although it reaches all its peers may have been removed from the cluster.
 	if health.Services["consensus"] == api.Down && health.Services["p2p"] == api.OK {
 		_, refusal := c.listNodes(ctx, url)
 		if errors.Is(refusal, errRemoved) {

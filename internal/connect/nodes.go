@@ -142,7 +142,15 @@ func (c *Connection) updateNodes(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	return c.updateNodesFrom(ctx, entry.url)
+
+	err = c.updateNodesFrom(ctx, entry.url)
+	if !errors.Is(err, errKey) {
+		return err
+	}
+	if other, ok := c.switchToAccepting(ctx, entry.url); ok {
+		return c.updateNodesFrom(ctx, other.url)
+	}
+	return err
 }
 
 // listedNode is a node with the fields that are not saved.
@@ -150,9 +158,11 @@ type listedNode struct {
 	node
 	State  cluster.ServiceState `json:"state"`
 	Leader bool                 `json:"leader"`
+	Left   string               `json:"left"`
 }
 
-// listNodes returns the members that one node lists. A removed node still accepts the keys that it knew, and lists only itself.
+// listNodes returns the members that one node lists. A removed node of release 0.10.0 still accepts the keys that it knew, and lists
+// only itself.
 func (c *Connection) listNodes(ctx context.Context, url string) ([]listedNode, error) {
 	var list struct {
 		Nodes []listedNode `json:"nodes"`
@@ -168,12 +178,16 @@ func (c *Connection) listNodes(ctx context.Context, url string) ([]listedNode, e
 		return nil, fmt.Errorf("ask %s for its nodes: %w", url, err)
 	case len(list.Nodes) == 0:
 		return nil, notANode(url)
-	case len(list.Nodes) == 1 && list.Nodes[0].State == cluster.Removed:
+	case len(list.Nodes) == 1 && (list.Nodes[0].Left != "" || list.Nodes[0].State == cluster.Removed):
 		c.dropEntry(url)
-		return nil, fmt.Errorf("%s %w: check that another node is running, "+
-			"or run `ollamamax connect URL --token KEY` with the address of one", url, errRemoved)
+		return nil, removedError(url)
 	}
 	return list.Nodes[:min(len(list.Nodes), maxNodes)], nil
+}
+
+func removedError(url string) error {
+	return fmt.Errorf("%s %w: check that another node is running, "+
+		"or run `ollamamax connect URL --token KEY` with the address of one", url, errRemoved)
 }
 
 // updateNodesFrom saves the members that one node lists.

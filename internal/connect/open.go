@@ -106,6 +106,8 @@ func (c *Connection) enroll(ctx context.Context, invitation string) error {
 		return fmt.Errorf("%s seems to use HTTPS: begin the URL with https://", url)
 	case health.NodeID == "" && !c.saved.ProbeWithKey:
 		return notANode(url)
+	case health.HasLeft:
+		return removedError(url)
 	}
 
 	if invitation != "" {

@@ -286,7 +286,7 @@ func (c *Consensus) raftConfig() *raft.Config {
 	// others.
 	rc.MaxAppendEntries = int(min(512, c.cfg.SnapshotAfter/2))
 
-	// A removed node goes on serving, and shows that it was removed.
+	// A removed node closes Raft itself.
 	rc.ShutdownOnRemove = false
 	rc.NoLegacyTelemetry = true
 	rc.Logger = raftLogger(c.log)

@@ -121,22 +121,29 @@ func SetAside(dir string) error {
 	return sharedfile.Rename(dir, oldFolder(dir))
 }
 
+// ReadState returns the newest committed State in dir, which is empty if there is none. No process may be using the folder.
+func ReadState(dir string) (*cluster.State, error) {
+	if has, err := HasState(dir); err != nil || !has {
+		return cluster.NewState(), err
+	}
+
+	s, err := openStore(dir, slog.New(slog.DiscardHandler))
+	if err != nil {
+		return nil, err
+	}
+	defer s.close()
+	return s.replay()
+}
+
 // stateSetAside returns the State that SetAside has put away, or nil if it belongs to another cluster. The node needs it if the machine
 // with the newer State dies before it has sent that State.
 func stateSetAside(cfg Config, self cluster.NodeID, log *slog.Logger) *cluster.State {
-	dir := oldFolder(cfg.Dir)
-	if has, err := HasState(dir); err != nil || !has {
-		return nil
-	}
-
-	s, err := openStore(dir, log)
+	state, err := ReadState(oldFolder(cfg.Dir))
 	if err != nil {
 		log.Warn("cannot read the cluster state that was set aside", "err", err)
 		return nil
 	}
-	defer s.close()
-	state, err := s.replay()
-	if err != nil || state.ClusterID != cfg.ClusterID {
+	if state.ClusterID != cfg.ClusterID {
 		return nil
 	}
 

@@ -105,7 +105,7 @@ func classifyError(err error) (status int, code, hint string) {
 	case is(cluster.ErrChanged):
 		return http.StatusConflict, code,
 			"somebody else has changed it in the meantime: fetch it again, then repeat the change with the new version"
-	case is(cluster.ErrNotRenamed):
+	case is(cluster.ErrNotRenamed, cluster.ErrPortInUse):
 		return http.StatusConflict, api.CodeConflict, ""
 	case is(cluster.ErrNotAllowed):
 		return http.StatusForbidden, code, ""

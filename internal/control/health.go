@@ -18,6 +18,8 @@ func (c *Control) ready(w http.ResponseWriter, _ *http.Request) {
 		replyText(w, http.StatusServiceUnavailable, "stopping\n")
 	case self == nil:
 		replyText(w, http.StatusServiceUnavailable, "starting\n")
+	case self.Left != "":
+		replyText(w, http.StatusServiceUnavailable, "removed\n")
 	case self.State != cluster.Active:
 		replyText(w, http.StatusServiceUnavailable, string(self.State)+"\n")
 	case countServingEngines(v) == 0:
@@ -55,6 +57,12 @@ func (c *Control) health(w http.ResponseWriter, _ *http.Request) {
 	}
 	if countServingEngines(v) == 0 {
 		h.Services["scheduler"] = api.Down
+		h.Status = api.Unhealthy
+	}
+
+	// Whoever asks a node that has left is looking for its former cluster.
+	if self := v.SelfNode(); self != nil && self.Left != "" {
+		h.HasLeft = true
 		h.Status = api.Unhealthy
 	}
 

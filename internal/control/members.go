@@ -182,11 +182,13 @@ func (c *Control) applyToNode(command func(cluster.NodeID) cluster.Command) func
 		if err != nil {
 			return 0, nil, err
 		}
-		if err := c.apply(r, command(m.ID)); err != nil {
+		change := command(m.ID)
+		if err := c.apply(r, change); err != nil {
 			return 0, nil, err
 		}
 
-		if _, isMember := c.deps.State().Members[m.ID]; !isMember {
+		// A node that has removed itself is a member of its own cluster by now.
+		if _, isMember := c.deps.State().Members[m.ID]; !isMember || change.Remove != nil {
 			return http.StatusNoContent, nil, nil
 		}
 		return http.StatusOK, c.deps.View().Node(m.ID), nil
@@ -277,7 +279,7 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 
 	// Usually the new node connects to this one, and copies its --listen. If the request gives the new node's public address, this node
 	// connects to it instead. That node must not copy --listen, because its network is the internet.
-	addrs := c.deps.Addrs()
+	var addrs []string
 	listenLike := c.deps.View().SelfNode()
 	connect := func(cluster.JoinToken) {}
 	if request.At != "" {
@@ -288,10 +290,16 @@ func (c *Control) createToken(r *http.Request) (int, any, error) {
 				Hint: "give the public address of the new node, such as 203.0.113.7",
 			}
 		}
-		addrs = append([]string{addr}, addrs...)
+		addrs = []string{addr}
 		connect = begin
 		listenLike = nil
 	}
+
+	own, err := c.deps.Addrs(r.Context())
+	if err != nil {
+		return 0, nil, err
+	}
+	addrs = append(addrs, own...)
 
 	token, command, err := cluster.NewToken(c.deps.Now(), ttl, max(1, request.Uses), c.deps.State().ClusterID, addrs)
 	if err != nil {

@@ -192,7 +192,7 @@ func newTalkative() *talkative {
 		Lend:               func(ctx, api.Lend) error { return n.change("lend") },
 		SetOwnerValue:      func(ctx, string, *string) error { return n.change("set an owner's value") },
 		PrepareReverseJoin: func(ctx, string) (string, func(cluster.JoinToken), error) { return "", nil, errors.New("no such host") },
-		Addrs:              func() []string { return []string{"/ip4/192.0.2.1/tcp/11436/p2p/x"} },
+		Addrs:              func(context.Context) ([]string, error) { return []string{"/ip4/192.0.2.1/tcp/11436/p2p/x"}, nil },
 		Reachable:          func() []string { return []string{"http://192.0.2.1:11435"} },
 		WakeVoters:         func(ctx) {}, CatchUp: func(ctx) error { return nil },
 	})

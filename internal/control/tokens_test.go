@@ -19,7 +19,7 @@ func TestTheLineForARentedMachineDoesNotOpenItsAPI(t *testing.T) {
 	New(Deps{
 		Gatherer: prometheus.NewRegistry(), Now: time.Now,
 		View: func() *cluster.View { return h.view }, State: func() *cluster.State { return h.state },
-		Addrs: func() []string { return []string{"/ip4/192.168.1.2/tcp/11436/p2p/alpha"} },
+		Addrs: func(context.Context) ([]string, error) { return []string{"/ip4/192.168.1.2/tcp/11436/p2p/alpha"}, nil },
 		Apply: func(context.Context, cluster.Command) error { return nil },
 		PrepareReverseJoin: func(context.Context, string) (string, func(cluster.JoinToken), error) {
 			return "/p2p/alpha", func(cluster.JoinToken) {}, nil

@@ -159,7 +159,7 @@ func TestTheStateOfAMachineIsInWords(t *testing.T) {
 		"unreachable":             {Condition: cluster.Dead, State: cluster.Active},
 		"unreachable since 09:49": {Condition: cluster.Dead, State: cluster.Active, LastSeen: time.Date(2025, 6, 1, 7, 49, 0, 0, time.UTC)},
 		"reserved by its owner":   {Condition: cluster.Alive, State: cluster.Active, Unavailable: "on battery"},
-		"not in the cluster":      {Condition: cluster.Alive, State: cluster.Removed},
+		"not in the cluster":      {Condition: cluster.Alive, State: cluster.Active, Left: "left by itself"},
 	} {
 		if got := StateText(&n, now); got != want {
 			t.Errorf("%+v is %q, want %q", n, got, want)

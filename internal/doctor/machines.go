@@ -18,14 +18,15 @@ func diagnoseQuorum(s api.Status, add addFunc) {
 		add("this node", "it serves requests, but takes no part in configuration changes", plaintext.Capital(s.Apart))
 		return
 	}
-	if s.Quorum {
+	// A node that was removed has no quorum for the few seconds until it has founded its own cluster.
+	if s.Quorum || s.Removed() {
 		return
 	}
 
 	const noLeader = "there is no quorum and no leader: requests are still served, but configuration changes are not possible"
 	anyOffline := slices.ContainsFunc(s.Nodes, func(n *cluster.Node) bool { return n.Condition != cluster.Alive })
 	switch {
-	case !anyOffline && !s.Removed():
+	case !anyOffline:
 		add("cluster", "all nodes are online, but this one sees no leader: it serves requests, but cannot make configuration changes",
 			"Wait a minute. If that does not help, check whether another machine runs with a copy of this node's data directory, "+
 				"and stop it. Then restart OllamaMax here")
@@ -35,7 +36,7 @@ func diagnoseQuorum(s api.Status, add addFunc) {
 		add("cluster", noLeader, "Upgrade the nodes whose version is too old")
 	case mayBeAway(s):
 		add("this node", "it reaches no other node, so it serves only its own models, and configuration changes must wait. "+awayAdvice, "")
-	case !s.Removed():
+	default:
 		add("cluster", noLeader, "Start the nodes that are offline. If most nodes are permanently lost, see `ollamamax recover --help`")
 	}
 }
@@ -103,10 +104,11 @@ func diagnoseDrain(n *cluster.Node, add addFunc) {
 
 // diagnoseService reports a node that was removed, or has an error in its configuration file.
 func diagnoseService(n *cluster.Node, add addFunc) {
-	if n.State == cluster.Removed {
-		add(n.Name, "it is no longer in the cluster", "To rejoin it, run "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax uninstall")+
-			" there, then "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax install --join TOKEN")+
-			". Without the service, run `ollamamax serve --join TOKEN`")
+	if n.Left != "" {
+		add(n.Name, "it is no longer in the cluster, and reports that it is not ready",
+			"To keep it as a single node, run `ollamamax key create NAME` there. To rejoin it, run "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax uninstall")+
+				" there, then "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax install --join TOKEN")+
+				". Without the service, run `ollamamax serve --join TOKEN`")
 	}
 	if n.BadSettings != "" {
 		add(n.Name, "its configuration file has an error: "+n.BadSettings,

@@ -102,7 +102,7 @@ func mayPageUnseen(n *cluster.Node) bool {
 // StateText describes the state of a node. It writes times in the time zone of now.
 func StateText(n *cluster.Node, now time.Time) string {
 	switch {
-	case n.State == cluster.Removed:
+	case n.Left != "":
 		return "not in the cluster"
 	case n.RunsOldRelease():
 		return "version too old"

@@ -20,8 +20,13 @@ func (m *Member) Addrs() []string {
 	return addrs[:min(len(addrs), view.MaxAddrs)]
 }
 
-// TokenAddrs returns the addresses for a token: this node's first, then public ones, then those of the others as far as they fit.
-func (m *Member) TokenAddrs() []string {
+// TokenAddrs opens the port for other nodes, and returns the addresses for a token: this node's first, then public ones, then those of
+// the others as far as they fit.
+func (m *Member) TokenAddrs(ctx context.Context) ([]string, error) {
+	if err := m.openPort(ctx); err != nil {
+		return nil, err
+	}
+
 	addrs := slices.Concat(m.Addrs(), m.publicAddrs())
 	for _, other := range m.State().Sorted() {
 		node := m.deps.View().Node(other.ID)
@@ -36,7 +41,7 @@ func (m *Member) TokenAddrs() []string {
 		unlisted := slices.DeleteFunc(slices.Clone(other.Addrs), isListed)
 		addrs = append(addrs, unlisted...)
 	}
-	return addrs
+	return addrs, nil
 }
 
 // KeepAddrs keeps the addresses of a peer, also for the next start. Addresses that no other machine can use never replace better ones.
@@ -53,20 +58,20 @@ func (m *Member) KeepAddrs(id cluster.NodeID, addrs []string) {
 	m.file.setAddrs(id, addrs)
 }
 
-const saveAddrsEvery = time.Second
+const saveEvery = time.Second
 
-// keepSavingAddrs saves the peers' new addresses in batches, until ctx ends.
-func (m *Member) keepSavingAddrs(ctx context.Context) {
+// keepSaving saves the peers' new addresses and other unsaved changes in batches, until ctx ends.
+func (m *Member) keepSaving(ctx context.Context) {
 	failing := false
 	save := func() {
-		err := m.file.saveAddrs()
+		err := m.file.save()
 		if err != nil && !failing {
-			m.log.Warn("cannot save a peer's address", "err", err)
+			m.log.Warn("cannot save the membership", "err", err)
 		}
 		failing = err != nil
 	}
 
-	periodic.OnTicks(ctx, saveAddrsEvery, save)
+	periodic.OnTicks(ctx, saveEvery, save)
 	save()
 }
 

@@ -29,7 +29,7 @@ type membershipFile struct {
 
 	mu sync.Mutex
 	membership
-	unsaved bool // Addrs is newer than the file
+	unsaved bool // the content is newer than the file
 }
 
 // membership is the file's content.
@@ -40,11 +40,23 @@ type membership struct {
 	Incarnation uint64                      `json:"incarnation,omitempty"`
 	Addrs       map[cluster.NodeID][]string `json:"addrs,omitempty"`   // where peers were last reached
 	Token       string                      `json:"token,omitempty"`   // the id of the join token that made this node a member
-	Removed     string                      `json:"removed,omitempty"` // why this node is no longer a member
+	Removed     string                      `json:"removed,omitempty"` // why this node is no longer in that cluster, until it has its own
+	// HasLeft says that the cluster is the one that this node has founded after leaving another. Left says why it has left, until the new
+	// cluster is in use.
+	HasLeft bool   `json:"has_left,omitempty"`
+	Left    string `json:"left,omitempty"`
 	// Name is set while a rename overrides the configured name. It stays when the node changes to another cluster.
 	Name *givenName `json:"name,omitempty"`
 	// Home is where the node ran last. If it runs elsewhere now, the data directory may be a copy.
 	Home *home `json:"home,omitempty"`
+}
+
+// whyLeft returns the reason for Member.Left.
+func (k membership) whyLeft() string { return cmp.Or(k.Removed, k.Left) }
+
+// awaitsOwnCluster reports whether the node is no longer in one cluster, and has yet to found its own.
+func (k membership) awaitsOwnCluster() bool {
+	return k.Removed != "" || (k.HasLeft && k.ClusterID == "")
 }
 
 // loadMembership reads membership.json. If the file does not exist, the membership is empty.
@@ -105,20 +117,26 @@ func (f *membershipFile) change(edit func(*membership)) error {
 	return nil
 }
 
-// setAddrs changes the addresses of a peer. The next change or saveAddrs writes them.
-func (f *membershipFile) setAddrs(id cluster.NodeID, addrs []string) {
+// changeSoon applies edit at once, even if the disk is full. The next change or save writes it.
+func (f *membershipFile) changeSoon(edit func(*membership)) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-
-	next := make(map[cluster.NodeID][]string, len(f.Addrs)+1)
-	maps.Copy(next, f.Addrs)
-	next[id] = addrs
-	f.Addrs = next
+	edit(&f.membership)
 	f.unsaved = true
 }
 
-// saveAddrs writes the file if there are unsaved addresses.
-func (f *membershipFile) saveAddrs() error {
+// setAddrs changes the addresses of a peer, as changeSoon does.
+func (f *membershipFile) setAddrs(id cluster.NodeID, addrs []string) {
+	f.changeSoon(func(k *membership) {
+		next := make(map[cluster.NodeID][]string, len(k.Addrs)+1)
+		maps.Copy(next, k.Addrs)
+		next[id] = addrs
+		k.Addrs = next
+	})
+}
+
+// save writes the file if it has unsaved changes.
+func (f *membershipFile) save() error {
 	f.mu.Lock()
 	unsaved := f.unsaved
 	f.mu.Unlock()

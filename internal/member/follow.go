@@ -18,6 +18,12 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 		return
 	}
 	m.auditJoins(state)
+	m.noteUse(state)
+
+	// The State at the start may have lacked the last commands before a crash.
+	if err := m.openPortIfExpected(); err != nil {
+		m.log.Error("other nodes cannot connect to this one", "err", err)
+	}
 
 	members := make([]cluster.NodeID, 0, len(state.Members))
 	for id, member := range state.Members {

@@ -1,6 +1,7 @@
 package member
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -10,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 	"github.com/ollamamax/ollamamax/internal/member/join"
 	"github.com/ollamamax/ollamamax/internal/mesh"
@@ -19,10 +21,16 @@ import (
 // token, that of the nodes with its secret, or a new one.
 func (m *Member) enterCluster(ctx context.Context) error {
 	known := m.file.read()
-	if known.Removed != "" {
-		m.log.Warn("this node has left its cluster and serves requests only from its own engine",
-			"why", known.Removed, "cluster", known.ClusterID)
+	if m.isRemoved.Load() {
+		// If the disk is full, the node serves its clients, and Run tries again.
+		if err := m.foundOwnCluster(ctx); !atomicfile.DiskFull(err) {
+			return err
+		}
 		return nil
+	}
+	if known.HasLeft {
+		// rejoinAfterRemoval has dealt with the token.
+		return m.returnToCluster(ctx, known.ClusterID, cluster.JoinToken{})
 	}
 
 	var token cluster.JoinToken
@@ -54,8 +62,22 @@ func (m *Member) rejoinAfterRemoval(ctx context.Context) error {
 	token, err := cluster.ParseToken(m.cfg.Token)
 	known := m.file.read()
 	hasNewToken := err == nil && token.ID != known.Token
-	if known.Removed == "" || !hasNewToken {
+	wasRemoved := known.Removed != "" || known.HasLeft
+	if !wasRemoved || !hasNewToken {
 		return nil
+	}
+
+	// The cluster that the node has founded since may have users or members by now.
+	if !known.awaitsOwnCluster() {
+		state, err := consensus.ReadState(m.raftDir())
+		if err != nil {
+			return fmt.Errorf("rejoin the cluster: %w", err)
+		}
+		if err := checkAloneIn(state, nil); err != nil {
+			m.log.Warn("cannot rejoin the cluster: first run `ollamamax user remove NAME` for each user, "+
+				"or `ollamamax leave` if this node has other members", "err", err)
+			return nil
+		}
 	}
 
 	// The new identity stays in a temporary file until the cluster has accepted it.
@@ -77,13 +99,17 @@ func (m *Member) rejoinAfterRemoval(ctx context.Context) error {
 		return nil
 	}
 
-	if err := consensus.SetAside(m.raftDir()); err != nil {
+	// After a crash in the next steps, the node founds a cluster with the identity that it then has.
+	if err := m.file.change(func(k *membership) { k.Removed = cmp.Or(k.whyLeft(), leftByItself) }); err != nil {
+		return fmt.Errorf("rejoin the cluster: %w", err)
+	}
+	if err := m.giveUpState(); err != nil {
 		return fmt.Errorf("rejoin the cluster: %w", err)
 	}
 	if err := sharedfile.Rename(newKeyFile, filepath.Join(m.cfg.DataDir, IdentityFile)); err != nil {
 		return fmt.Errorf("rejoin the cluster: %w", err)
 	}
-	next.Name = m.file.read().Name
+	next.Name = known.Name
 	return m.file.change(func(k *membership) { *k = *next })
 }
 
@@ -126,7 +152,7 @@ func (m *Member) returnToCluster(ctx context.Context, clusterID string, token cl
 // restored from a backup made before the others joined, so it joins them like a newcomer.
 func (m *Member) isMemberWith(token cluster.JoinToken) bool {
 	saved := m.file.read()
-	if saved.Removed != "" || saved.ClusterID != token.ClusterID {
+	if m.isRemoved.Load() || saved.ClusterID != token.ClusterID {
 		return false
 	}
 
@@ -228,9 +254,18 @@ func (m *Member) Join(ctx context.Context, text string, discardKeys []string) er
 // checkAlone returns an error if this node's cluster has, or once had, another member, or if it has a valid API key whose id is not in
 // discardKeys.
 func (m *Member) checkAlone(discardKeys []string) error {
-	saved := m.file.read()
 	state := m.State()
+	if err := checkAloneIn(state, discardKeys); err != nil {
+		return err
+	}
+	if state.ClusterID != m.file.read().ClusterID {
+		return cluster.ErrNotAlone
+	}
+	return nil
+}
 
+// checkAloneIn is checkAlone for a State.
+func checkAloneIn(state *cluster.State, discardKeys []string) error {
 	// Users would lose their API keys only if this node is the sole member. Otherwise the other members keep them.
 	for id := range state.Keys {
 		_, err := state.Key(id, time.Now())
@@ -242,8 +277,7 @@ func (m *Member) checkAlone(discardKeys []string) error {
 
 	// The founder has the serial number 1, and serial numbers are never reused.
 	othersHaveJoined := state.NextSerial != 2
-	hasOwnState := state.Founded() && state.ClusterID == saved.ClusterID
-	if saved.Removed != "" || !hasOwnState || othersHaveJoined {
+	if !state.Founded() || othersHaveJoined {
 		return cluster.ErrNotAlone
 	}
 	return nil
@@ -263,6 +297,9 @@ func (m *Member) redeemIfAlone(ctx context.Context, token cluster.JoinToken, dis
 		return nil, err
 	}
 
+	if err := m.openPort(ctx); err != nil {
+		return nil, err
+	}
 	return redeem(ctx, m.newcomer(), token)
 }
 

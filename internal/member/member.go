@@ -100,6 +100,9 @@ type Member struct {
 	refused      chan cluster.NodeID // members that do not know this node
 	moves        chan moveRequest    // requests to join another cluster
 	branches     chan struct{}       // has a value when this node's State has diverged from the cluster's
+	removals     chan struct{}       // has a value when this node is to found its own cluster
+	isRemoved    atomic.Bool         // it is no longer in one cluster, and has yet to found its own: see leaving.go
+	ownRemovals  atomic.Int32        // the running commands that remove this node
 	admitting    sync.RWMutex        // read-locked while a newcomer is admitted, locked while this node changes to another cluster
 	naming       sync.Mutex          // held while this node proposes a name for itself
 	announced    atomic.Bool         // this node's addresses are committed, or being announced
@@ -123,6 +126,7 @@ func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
 		lastToken: file.read().Token,
 		moves:     make(chan moveRequest),
 		branches:  make(chan struct{}, 1),
+		removals:  make(chan struct{}, 1),
 		refused:   make(chan cluster.NodeID, 1),
 		strangers: strangers{seen: map[cluster.NodeID]api.Stranger{}},
 	}
@@ -139,6 +143,7 @@ func Open(ctx context.Context, cfg Config, deps Deps) (*Member, error) {
 	if err := m.rejoinAfterRemoval(ctx); err != nil {
 		return nil, err
 	}
+	m.isRemoved.Store(file.read().awaitsOwnCluster())
 	return m, nil
 }
 
@@ -160,13 +165,23 @@ func (m *Member) FindCluster(ctx context.Context) (joined bool, err error) {
 	if err := m.enterCluster(ctx); err != nil {
 		return false, err
 	}
+	if err := m.openPortIfExpected(); err != nil {
+		return false, err
+	}
 
-	here := &home{Place: placeOf(m.cfg.DataDir), Addrs: m.Addrs()}
-	err = m.file.change(func(k *membership) { k.Home = here })
-	if err != nil && !atomicfile.DiskFull(err) {
+	if err := m.saveHome(); err != nil {
 		return false, err
 	}
 	return m.file.read().Token != m.lastToken, nil
+}
+
+// saveHome records where the node runs. If the disk is full, the next start tries again.
+func (m *Member) saveHome() error {
+	here := &home{Place: placeOf(m.cfg.DataDir), Addrs: m.Addrs()}
+	if err := m.file.change(func(k *membership) { k.Home = here }); err != nil && !atomicfile.DiskFull(err) {
+		return err
+	}
+	return nil
 }
 
 // Run runs Raft until ctx ends. Call HandOver before that.
@@ -175,7 +190,7 @@ func (m *Member) Run(ctx context.Context) error {
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.runConsensus(ctx) })
-	for _, run := range []func(context.Context){m.admission.Run, m.keepReachingAll, m.keepSavingAddrs} {
+	for _, run := range []func(context.Context){m.admission.Run, m.keepReachingAll, m.keepSaving, m.keepCallingRemoved} {
 		group.Go(func() error {
 			run(ctx)
 			return nil
@@ -192,15 +207,12 @@ func (m *Member) Close() error {
 	return nil
 }
 
-// Removed returns why this node is no longer a member, or "".
-func (m *Member) Removed() string { return m.file.read().Removed }
-
 // Incarnation returns the greatest incarnation of the cluster that this node has heard of. Each recovery begins a greater one.
 func (m *Member) Incarnation() uint64 { return m.file.read().Incarnation }
 
 // Members returns the nodes with which this one stays in touch. A removed node has none.
 func (m *Member) Members() []cluster.NodeID {
-	if m.Removed() != "" {
+	if m.isRemoved.Load() {
 		return nil
 	}
 

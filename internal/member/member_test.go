@@ -102,7 +102,9 @@ func until(t *testing.T, what string, holds func() bool) {
 
 func newToken(t *testing.T, m *Member) string {
 	t.Helper()
-	token, command, err := cluster.NewToken(time.Now(), time.Hour, 1, m.State().ClusterID, m.TokenAddrs())
+	addrs, err := m.TokenAddrs(t.Context())
+	must(t, err)
+	token, command, err := cluster.NewToken(time.Now(), time.Hour, 1, m.State().ClusterID, addrs)
 	must(t, err)
 	must(t, m.Apply(t.Context(), command))
 	return token.Text()

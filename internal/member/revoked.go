@@ -145,7 +145,7 @@ func (m *Member) keepRevoked(ctx context.Context, c *consensus.Consensus) {
 		changed := c.Changed()
 		var retry <-chan time.Time
 		back := m.noteKeys(c.State())
-		if len(back) > 0 && m.Removed() == "" {
+		if len(back) > 0 && !m.isRemoved.Load() {
 			if err := m.revokeAgain(ctx, c); err != nil {
 				m.log.Debug("cannot revoke an API key again yet", "err", err)
 				retry = time.After(revokeRetry)

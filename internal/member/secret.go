@@ -158,6 +158,10 @@ func (m *Member) admitBySecret(ctx context.Context, id cluster.NodeID, r join.Re
 	// From here on refusals are signed too, or the newcomer would take this node for one with another secret.
 	defer func() { response = m.cfg.Secret.Sign(response, id, m.id, m.cfg.Name) }()
 
+	// The secret is that of the cluster which this node has left, and the newcomer is looking for that one.
+	if m.file.read().HasLeft {
+		return join.Response{}, cluster.Explained(cluster.ErrNotMember, "this node has left its cluster")
+	}
 	if err := m.State().Admit(id); errors.Is(err, cluster.ErrBarred) {
 		return join.Response{}, err
 	}

@@ -27,7 +27,12 @@ const maxAddrs = 32
 
 // Addrs returns the multiaddrs at which others can dial this node, each ending in /p2p/ and its id. They are Config.Announce, if that is
 // set. Otherwise they are the addresses of the network interfaces, followed by the public addresses that a router forwards to this node.
+// There are none while the port is closed.
 func (h *Host) Addrs() []string {
+	if !h.IsPortOpen() {
+		return nil
+	}
+
 	addrs := h.announcedAddrs(h.listening())
 	for _, a := range h.nat.publicAddrs() {
 		if len(h.config.Announce) == 0 && !ma.Contains(addrs, a) {

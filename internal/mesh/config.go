@@ -14,7 +14,8 @@ import (
 type Config struct {
 	// Listen are the multiaddrs (TCP or QUIC) on which the node accepts connections from other nodes. All of them must be
 	// available, except that /ip6/:: is skipped on a machine without IPv6.
-	// Default /ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1 and /ip6/::/tcp/11436.
+	// Default /ip4/0.0.0.0/tcp/11436, /ip4/0.0.0.0/udp/11436/quic-v1 and /ip6/::/tcp/11436, which a single node opens
+	// only when it creates a join token or joins. If you set this, the node always listens.
 	Listen []string `yaml:"listen"`
 
 	// Announce are the multiaddrs that other nodes should connect to, for a node behind a forwarded port. Default none:

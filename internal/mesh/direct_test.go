@@ -158,7 +158,7 @@ func TestAMachineWithoutIPv6Starts(t *testing.T) {
 		starts  bool
 	}{
 		"the defaults":       {DefaultConfig().Listen, syscall.EAFNOSUPPORT, true},
-		"a port in use":      {DefaultConfig().Listen, errPortInUse, false},
+		"a port in use":      {DefaultConfig().Listen, cluster.ErrPortInUse, false},
 		"nothing else":       {[]string{"/ip6/::/tcp/1"}, syscall.EAFNOSUPPORT, false},
 		"a specific address": {[]string{loopbackTCP, "/ip6/fd00::1/tcp/1"}, syscall.EAFNOSUPPORT, false},
 	} {

@@ -62,20 +62,25 @@ func (n *Node) publishMDNSName(ctx context.Context) {
 		return
 	}
 
-	// Until a new node knows its cluster, it would mistake the members for strangers that use the same name.
-	for !n.member.State().Founded() {
-		if !periodic.Sleep(ctx, time.Second) {
+	// Until a new node knows its cluster, it would mistake the members for strangers that use the same name. A node that has left
+	// would make its former cluster give the name up.
+	mayPublish := func() bool { return n.member.State().Founded() && n.member.Left() == "" }
+	for ctx.Err() == nil {
+		if !mayPublish() {
+			periodic.Sleep(ctx, time.Second)
+			continue
+		}
+
+		err := localname.Run(ctx, localname.Deps{
+			Log:     n.log,
+			Living:  func() []netip.Addr { return n.View().ServingAddrs() },
+			Ours:    func(addr netip.Addr) bool { return n.View().HasAddr(addr) || n.member.State().HasAddr(addr) },
+			HasLeft: func() bool { return n.View().SelfNode().Left != "" },
+		})
+		if err != nil {
+			n.log.Warn("clients on this network have to use a node's own address", "err", err)
 			return
 		}
-	}
-
-	err := localname.Run(ctx, localname.Deps{
-		Log:    n.log,
-		Living: func() []netip.Addr { return n.View().ServingAddrs() },
-		Ours:   func(addr netip.Addr) bool { return n.View().HasAddr(addr) || n.member.State().HasAddr(addr) },
-	})
-	if err != nil {
-		n.log.Warn("clients on this network have to use a node's own address", "err", err)
 	}
 }
 

@@ -65,7 +65,7 @@ func stateOf(n *clustertest.Node) *cluster.State  { return n.Process().Member().
 func leaderOf(n *clustertest.Node) cluster.NodeID { return n.Process().Member().RaftStatus().Leader }
 
 func hasQuorum(n *clustertest.Node) bool  { return n.Process().Member().RaftStatus().Quorum }
-func wasRemoved(n *clustertest.Node) bool { return n.Process().Member().Removed() != "" }
+func wasRemoved(n *clustertest.Node) bool { return n.Process().Member().Left() != "" }
 
 // apply has a node's cluster agree on a command.
 func apply(t *testing.T, n *clustertest.Node, command cluster.Command) {
@@ -89,7 +89,11 @@ func createKey(t *testing.T, n *clustertest.Node, key cluster.Key) {
 // newToken returns a token of a node's cluster, which expires after ttl.
 func newToken(t *testing.T, n *node.Node, ttl time.Duration) cluster.JoinToken {
 	t.Helper()
-	token, command, err := cluster.NewToken(time.Now(), ttl, 100, n.Member().State().ClusterID, n.Member().TokenAddrs())
+	addrs, err := n.Member().TokenAddrs(t.Context())
+	if err != nil {
+		t.Fatal(err)
+	}
+	token, command, err := cluster.NewToken(time.Now(), ttl, 100, n.Member().State().ClusterID, addrs)
 	if err == nil {
 		err = n.Member().Apply(t.Context(), command)
 	}

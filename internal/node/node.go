@@ -313,7 +313,8 @@ func (n *Node) openEngines() (err error) {
 	return nil
 }
 
-// openMesh loads the node's identity, and binds the ports for other nodes.
+// openMesh loads the node's identity, and binds the ports for other nodes if the configuration calls for them. Otherwise the
+// Member does so when it needs them.
 func (n *Node) openMesh() error {
 	key, err := mesh.LoadIdentity(filepath.Join(n.cfg.Node.DataDir, member.IdentityFile))
 	if err != nil {
@@ -328,7 +329,7 @@ func (n *Node) openMesh() error {
 		return err
 	}
 
-	n.meshHost, err = mesh.Open(n.cfg.P2P.Config, key, n.log, mesh.Deps{
+	n.meshHost, err = mesh.New(n.cfg.P2P.Config, key, n.log, mesh.Deps{
 		Network:      n.computer.Network,
 		Admit:        n.member.Admit,
 		Name:         n.cfg.Node.Name,
@@ -337,6 +338,11 @@ func (n *Node) openMesh() error {
 	})
 	if err != nil {
 		return err
+	}
+	if n.cfg.ExpectsPeers() {
+		if err := n.meshHost.OpenPort(); err != nil {
+			return err
+		}
 	}
 
 	n.toPeers = peercall.NewTransport(n.meshHost.Dial)

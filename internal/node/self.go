@@ -80,6 +80,7 @@ func (n *Node) describeSelf() *cluster.Node {
 		APITLS:       n.cfg.API.TLS.On(),
 		StateFormat:  cluster.StateFormat,
 		Incarnation:  n.member.Incarnation(),
+		Left:         n.member.Left(),
 		P2PAddrs:     n.member.Addrs(),
 		Boot:         n.boot,
 		Labels:       n.settings.Current().Node.Labels,
@@ -121,12 +122,6 @@ func (n *Node) describeSelf() *cluster.Node {
 	n.describeSleep(self)
 	n.describePresence(self)
 	n.describeAvailability(self, healingReason)
-
-	if why := n.member.Removed(); why != "" {
-		self.State = cluster.Removed
-		self.Cause = cluster.CauseOther
-		self.Why = why
-	}
 	return self
 }
 

@@ -54,7 +54,7 @@ type Deps struct {
 	Folder string
 	// Agreed returns the replicated State, and the status of the consensus.
 	Agreed func() (*cluster.State, Agreement)
-	// Self returns a new description of this node. Its State is cluster.Removed if this node is no member any more.
+	// Self returns a new description of this node.
 	Self func() *cluster.Node
 	// Load returns the load of this machine.
 	Load func() Load
@@ -236,11 +236,9 @@ func (b *Builder) rebuild() (before, now *cluster.View, urgent bool) {
 	self := b.describeSelf(state)
 	self.Apart = agreement.Apart
 	nodes := []*cluster.Node{self}
-	if self.State != cluster.Removed {
-		for _, m := range state.Sorted() {
-			if m.ID != self.ID {
-				nodes = append(nodes, b.describePeer(m))
-			}
+	for _, m := range state.Sorted() {
+		if m.ID != self.ID {
+			nodes = append(nodes, b.describePeer(m))
 		}
 	}
 	if b.deps.Mark != nil {
@@ -292,9 +290,6 @@ func (b *Builder) describeSelf(state *cluster.State) *cluster.Node {
 		self.Name = m.Name
 	}
 
-	if self.State == cluster.Removed {
-		return self
-	}
 	switch {
 	case !m.Draining:
 		self.State = cluster.Active

@@ -116,10 +116,6 @@ func TestADrainingNodeIsDrainedWhenItServesNothing(t *testing.T) {
 			t.Errorf("idle %v: %s", idle, b.View().SelfNode().State)
 		}
 	}
-	w.self.State = cluster.Removed
-	if b.Publish(); b.View().SelfNode().State != cluster.Removed || len(b.View().Nodes) != 1 {
-		t.Errorf("a removed node sees %d nodes", len(b.View().Nodes))
-	}
 }
 
 func TestWhatANodeToldLastSurvivesARestart(t *testing.T) {

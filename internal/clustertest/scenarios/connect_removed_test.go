@@ -48,6 +48,32 @@ func TestConnectLeavesARemovedNode(t *testing.T) {
 	})
 }
 
+func TestConnectFailsOverWhenANodeThatHasLeftRefusesItsKey(t *testing.T) {
+	t.Parallel()
+	for name, isRunning := range map[string]bool{"while it runs": true, "at its next start": false} {
+		t.Run(name, func(t *testing.T) {
+			withLaptop(t, func(t *testing.T, c *clustertest.Cluster, l *laptop) {
+				stop := l.connect()
+				l.want(200, `"entry":"a"`, "/readyz", "")
+				if !isRunning {
+					stop()
+				}
+
+				// With a key of its own, the node is ready again.
+				a := c.Node("a")
+				expect(t, 204, a.Ask("POST", "/api/v1/cluster/leave?force=true", ""))
+				issueKey(t, a, "owner")
+
+				if !isRunning {
+					stop = l.connect()
+				}
+				defer stop()
+				l.wantChatWithout(a)
+			})
+		})
+	}
+}
+
 func TestConnectWaitsForTheClusterIfOnlyARemovedNodeResponds(t *testing.T) {
 	withLaptop(t, func(t *testing.T, c *clustertest.Cluster, l *laptop) {
 		restricted := api.KeyRequest{User: "child", Models: []string{"m"}}

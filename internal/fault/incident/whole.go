@@ -16,7 +16,7 @@ import (
 // switch machines off every night.
 func (f Facts) quorum(away []*finding) []*finding {
 	v := f.View
-	if v.SelfNode().State == cluster.Removed {
+	if v.SelfNode().Left != "" {
 		return nil
 	}
 

@@ -51,7 +51,7 @@ type Gate struct {
 // New returns a Gate that admits the members in the replicated State.
 func New(deps Deps) *Gate {
 	g := &Gate{deps: deps, unknown: make(chan struct{}, 1)}
-	g.confirmed.Store(&map[cluster.NodeID]bool{})
+	g.Reset()
 	return g
 }
 
@@ -76,6 +76,9 @@ func (g *Gate) Admit(id cluster.NodeID) error {
 	}
 	return nil
 }
+
+// Reset forgets the members that the voters have confirmed, for a node that has left their cluster.
+func (g *Gate) Reset() { g.confirmed.Store(&map[cluster.NodeID]bool{}) }
 
 // incarnationMark precedes the cluster's incarnation, a number that rises with each recovery, in the error for a removed peer.
 const incarnationMark = "; incarnation "

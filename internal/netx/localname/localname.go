@@ -35,6 +35,8 @@ type Deps struct {
 	Living func() []netip.Addr
 	// Ours reports whether an address belongs to a member, even a dead one.
 	Ours func(netip.Addr) bool
+	// HasLeft reports whether this node has left the cluster.
+	HasLeft func() bool
 }
 
 const (
@@ -47,7 +49,8 @@ const (
 	delaySpreadMillis = 100
 )
 
-// Run answers queries for the name until ctx ends. Then it withdraws the name.
+// Run answers queries for the name until ctx ends, and then withdraws the name. It also returns when the node has left the cluster,
+// whose members then withdraw its address.
 func Run(ctx context.Context, deps Deps) error {
 	// One socket is enough, because a machine may lack IPv4 or IPv6.
 	v4, errV4 := listenIPv4()
@@ -57,6 +60,8 @@ func Run(ctx context.Context, deps Deps) error {
 		return fmt.Errorf("announce %s over mDNS: %w", Name, errors.Join(errV4, errV6))
 	}
 
+	ctx, stopReceiving := context.WithCancel(ctx)
+	defer stopReceiving()
 	packets := make(chan packet)
 	for _, s := range sockets {
 		defer s.udp.Close()
@@ -87,6 +92,9 @@ func Run(ctx context.Context, deps Deps) error {
 				s.joinAll()
 			}
 		case <-tick.C:
+			if deps.HasLeft() {
+				return nil
+			}
 			tick.Reset(periodic.UntilTick(tickEvery))
 			for _, m := range r.tick(time.Now()) {
 				multicast(m)

@@ -22,7 +22,7 @@ export const who = r => { const [user, rest] = r.caller.includes(' at ') ? r.cal
 // how describes the state of a machine with a sign and a few words.
 export function how(n) {
   if (now.lost) return ['unknown', 'Unknown'];
-  if (n.state === 'removed') return ['rest', 'Removed'];
+  if (n.left) return ['rest', 'Removed'];
   if (n.asleep) return ['rest', 'Asleep'];
   if (isAway(n)) return ['rest', n.leaving ? 'Offline' : 'Away'];
   if (dead(n)) return ['down', n.no_wake ? 'Did not wake up' : 'Unreachable'];
@@ -104,7 +104,7 @@ export function overview() {
   const all = nodes(), mine = self();
   if (now.lost) return [headline('unknown', 'The state of the cluster is unknown.'), shelf(), h('div', { class: 'two', 'data-key': 'two' }, nowList(), speedNow())];
   const engines = all.filter(n => (!dead(n) || n.asleep) && enginesOf(n).some(e => ['ready', 'silent', 'starting'].includes(e.condition)));
-  if (!engines.length && mine?.state !== 'removed' && !all.some(n => dead(n) && n.engine)) {
+  if (!engines.length && !all.some(n => dead(n) && n.engine)) {
     return isGuest() ? headline('look', 'No model is available now.', 'If this continues, tell the person who invited you.') : noEngine(mine);
   }
   const spills = all.flatMap(spillsOn);

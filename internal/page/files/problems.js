@@ -10,7 +10,7 @@ const open = () => now.faults.filter(f => !f.ended);
 export const troubles = () => open().filter(f => f.severity !== 'notice');
 
 // silent returns the nodes that should respond and do not. The cluster waits a while before it reports that as a fault.
-export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && n.state !== 'removed' && !isAway(n));
+export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && !isAway(n));
 
 // summary says what is wrong now.
 function summary() {

@@ -49,7 +49,8 @@ export function verdict() {
 /** @returns {Verdict} */
 function notAMember() {
   const node = self();
-  if (node?.state === 'removed') return [headline('look', `${node.name} is no longer in a cluster.`, 'It only serves its own models.')];
+  const advice = 'It only serves its own models. To keep it as a single node, create an API key.';
+  if (node?.left) return [headline('look', `${node.name} is no longer in a cluster.`, advice)];
 
   const { apart } = status();
   if (apart) return [headline('look', `${node.name} serves requests, but cannot take part in configuration changes.`, apart + '.', true)];

@@ -45,7 +45,7 @@ export function acts(n, isOwnPage) {
   return h('span', { class: 'row end' },
     !dead(n) && may('operator') && [
       isServing && n.engine && h('button', { type: 'button', class: isOwnPage && 'main', 'data-key': 'reserve', onclick: () => reserve(n) }, 'Reserve…'),
-      n.state !== 'removed' && h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? pause(n) : goOn(n) }, isServing ? 'Drain' : resume),
+      h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? pause(n) : goOn(n) }, isServing ? 'Drain' : resume),
     ],
     dead(n) && may('administrator') && !isSingleNode() && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'),
     isOwnPage && may('administrator') && h('a', { class: 'button', href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'));
