@@ -322,7 +322,10 @@ func TestAnOriginalSurvivesACommandAtABadMoment(t *testing.T) {
 			h.send(withCLI, "mac", "alice", removePC, model)
 			h.cluster.Await("pc to learn of its removal", func() bool { return pc.View().SelfNode().Left != "" })
 			h.header = http.Header{cluster.UnaddressedHeader: {"1"}}
-			if result := h.send(onNodesPort, "pc", "bob", command, model); !strings.Contains(result.output, "pc has left the cluster") {
+			if result := h.send(onNodesPort, "pc", "bob", command, model); !strings.Contains(result.output, "invalid API key") {
+				h.Errorf("got %s, want a refusal of the former cluster's key", result)
+			}
+			if result := h.send(onOllamasPort, "pc", "", command, model); !strings.Contains(result.output, "pc has left the cluster") {
 				h.Errorf("got %s, want a refusal that says why", result)
 			}
 			return version

@@ -31,7 +31,12 @@ func join(ctx context.Context, c *api.Client, token string, consent joinConsent)
 	}
 
 	if status.ClusterID == t.ClusterID {
-		return false, nil
+		if len(status.Nodes) > 1 {
+			return false, nil
+		}
+		// A single node may be a copy of the one that has created the token, which only the node can tell.
+		_, err := c.Do(ctx, http.MethodPost, "/api/v1/cluster/join", api.JoinRequest{Token: token})
+		return false, err
 	}
 
 	// A node with other members loses nothing here, because it refuses to join.

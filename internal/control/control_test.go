@@ -250,7 +250,7 @@ func TestTheLastCopyOfAModelIsProtected(t *testing.T) {
 		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m", Digest: digest}}}},
 		{ID: "id-beta", Name: "beta", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m:latest", Digest: digest}}}},
 	})
-	if w := h.ask(t, "DELETE", "/api/v1/nodes/alpha", "", nil); w.Code != 200 || !cmp.Equal(h.done, []string{"remove"}) {
+	if w := h.ask(t, "DELETE", "/api/v1/nodes/alpha", "", nil); w.Code != 204 || !cmp.Equal(h.done, []string{"remove"}) {
 		t.Errorf("another node has it: %d %s", w.Code, w.Body)
 	}
 	h.refused(t, "POST", "/api/v1/nodes/gamma/drain", "", 404, "unknown_node", "ollamamax nodes")

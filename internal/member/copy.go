@@ -12,6 +12,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/netx"
@@ -71,9 +72,21 @@ func (m *Member) checkCopy(ctx context.Context) error {
 	if _, err := consensus.HasState(m.raftDir()); err != nil {
 		return err
 	}
-	return fmt.Errorf("start: %s is a copy of the data directory of a running node (%s), and two nodes cannot share one identity. "+
-		"Delete identity.key, membership.json and raft in this copy. To put both nodes in one cluster, then start with --join and a join token from that node",
-		m.cfg.DataDir, last.Place)
+	return fmt.Errorf("start: %s is a copy of the data directory of a running node (%s), %s", m.cfg.DataDir, last.Place, copyAdvice)
+}
+
+const copyAdvice = "and two nodes cannot share one identity. Delete identity.key, membership.json and raft in this copy. " +
+	"To put both nodes in one cluster, then start with --join and a join token from that node"
+
+// checkIssuer refuses a token that this node does not know although it leads to this node's identity. It is how a copy shows whose
+// original was alone, because checkCopy cannot dial a closed port.
+func (m *Member) checkIssuer(token cluster.JoinToken) error {
+	_, isKnown := m.State().Tokens[token.ID]
+	if isKnown || len(token.Addrs) == 0 || !strings.HasSuffix(token.Addrs[0], "/p2p/"+string(m.id)) {
+		return nil
+	}
+	return cluster.Explained(cluster.ErrNotAllowed, "join: this node has the identity of the one that created the token. "+
+		"If that is another machine, "+m.cfg.DataDir+" is a copy of its data directory, "+copyAdvice)
 }
 
 // openDialOnlyHost opens a host that no other machine can dial.

@@ -285,7 +285,7 @@ func checkAloneIn(state *cluster.State, discardKeys []string) error {
 
 // redeemIfAlone redeems the token of another cluster if this node is alone in its own. It changes nothing here.
 func (m *Member) redeemIfAlone(ctx context.Context, token cluster.JoinToken, discardKeys []string) (*membership, error) {
-	if err := m.checkAlone(discardKeys); err != nil {
+	if err := cmp.Or(m.checkIssuer(token), m.checkAlone(discardKeys)); err != nil {
 		return nil, err
 	}
 

@@ -64,7 +64,6 @@ func (m *Member) keepCallingRemoved(ctx context.Context) {
 			if reached[id] || bar.Why == leftByItself || time.Since(bar.At) > callRemovedFor {
 				continue
 			}
-			m.host.ClearBackoff(id)
 			connected, _ := m.host.Connect(ctx, m.file.read().Addrs[id])
 			reached[id] = len(connected) > 0
 			isAnyLeft = true

@@ -166,6 +166,9 @@ func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.N
 		work.Go(func() {
 			id := cluster.NodeID(p.String())
 			h.p2p.Peerstore().AddAddrs(p, addrs, peerstore.TempAddrTTL)
+
+			// An earlier dial may have failed only because the peer had not opened its port yet.
+			h.ClearBackoff(id)
 			err := h.dialPeer(ctx, p, awaitCall[p])
 
 			mu.Lock()

@@ -75,7 +75,6 @@ func (c *Caller) call(ctx context.Context) (peer.ID, error) {
 		return "", err
 	}
 
-	c.h.ClearBackoff(id)
 	if _, err := c.h.Connect(ctx, []string{c.at.String() + "/p2p/" + string(id)}); err != nil {
 		return "", err
 	}

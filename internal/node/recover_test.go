@@ -136,6 +136,7 @@ func TestACopyOfARunningMachineDoesNotStart(t *testing.T) {
 		a := c.Add()
 		id := a.ID()
 		place(t, a, "m")
+		tokenOf(t, a) // opens its port, at which the copy finds it
 		a.Stop()
 		copied := copyDataDir(t, a)
 		a.Start()
@@ -151,6 +152,21 @@ func TestACopyOfARunningMachineDoesNotStart(t *testing.T) {
 		a.Start()
 		if a.ID() != id || !wants(a, "m") {
 			t.Error("a node that was moved is not the same any more")
+		}
+	})
+}
+
+// The copy may run, because it cannot find an original whose port is closed.
+func TestACopyOfALoneMachineIsToldWhyItCannotJoinItsOriginal(t *testing.T) {
+	t.Parallel()
+	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
+		a, second := c.Add(), c.New(alone)
+		a.Stop()
+		second.Config.Node.DataDir = copyDataDir(t, a)
+		a.Start()
+		second.Start()
+		if err := join(t, second, a); err == nil || !strings.Contains(err.Error(), "is a copy of") {
+			t.Errorf("got %v, want an error that names the cause", err)
 		}
 	})
 }
