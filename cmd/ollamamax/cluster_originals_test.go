@@ -325,7 +325,7 @@ func TestAnOriginalSurvivesACommandAtABadMoment(t *testing.T) {
 			if result := h.send(onNodesPort, "pc", "bob", command, model); !strings.Contains(result.output, "invalid API key") {
 				h.Errorf("got %s, want a refusal of the former cluster's key", result)
 			}
-			if result := h.send(onOllamasPort, "pc", "", command, model); !strings.Contains(result.output, "pc has left the cluster") {
+			if result := h.send(atNameOnPort, "pc", "", command, model); !strings.Contains(result.output, "pc has left the cluster") {
 				h.Errorf("got %s, want a refusal that says why", result)
 			}
 			return version

@@ -136,7 +136,7 @@ func usefulAddrs(found []ma.Multiaddr, own []hostaddr.Address) []ma.Multiaddr {
 	return found
 }
 
-// Connect dials peers at multiaddrs that end in /p2p/ and an id, all at the same time. It returns the peers that
+// Connect dials peers at multiaddrs that end in /p2p/ and an id, all at once and without any backoff. It returns the peers that
 // it reached, and an error that names the others. If a multiaddr has only an id, Connect waits for that peer to dial in: see Caller.
 func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.NodeID, err error) {
 	var (

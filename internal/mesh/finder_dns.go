@@ -82,7 +82,6 @@ func (h *Host) connectAt(ctx context.Context, addr string) []cluster.NodeID {
 		return nil
 	}
 
-	h.ClearBackoff(id)
 	// An error only means that the node has just gone.
 	reached, _ := h.Connect(ctx, []string{addr + "/p2p/" + string(id)})
 	return reached

@@ -114,7 +114,7 @@ func checkClusterOfOne(t *testing.T, c *clustertest.Cluster, n *clustertest.Node
 		for _, credential := range append(oldCredentials, "") {
 			wantStatusFromLAN(t, c, n, credential, 401)
 		}
-		expect(t, 200, n.Ask("POST", "/api/generate", `{"model":"m","prompt":"x"}`))
+		expect(t, 200, n.Ask("POST", "/api/generate", `{"model":"m","prompt":"x"}`, "Authorization", "Bearer "+n.Secret()))
 		expect(t, ready, n.Ask("GET", "/readyz", ""))
 		if answers := len(n.View().ServingAddrs()) > 0; answers != (ready == 200) {
 			t.Errorf("answers for the cluster's name: %v, want that only from a node that is ready", answers)
