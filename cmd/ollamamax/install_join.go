@@ -30,12 +30,13 @@ func join(ctx context.Context, c *api.Client, token string, consent joinConsent)
 		return false, err
 	}
 
-	switch {
-	case status.Removed():
-		return false,
-			fmt.Errorf("this node was removed from a cluster: run %s, and then this command again", asAdministrator("ollamamax uninstall"))
-	case status.ClusterID == t.ClusterID:
-		return false, nil
+	if status.ClusterID == t.ClusterID {
+		if len(status.Nodes) > 1 {
+			return false, nil
+		}
+		// A single node may be a copy of the one that has created the token, which only the node can tell.
+		_, err := c.Do(ctx, http.MethodPost, "/api/v1/cluster/join", api.JoinRequest{Token: token})
+		return false, err
 	}
 
 	// A node with other members loses nothing here, because it refuses to join.

@@ -27,7 +27,12 @@ const maxAddrs = 32
 
 // Addrs returns the multiaddrs at which others can dial this node, each ending in /p2p/ and its id. They are Config.Announce, if that is
 // set. Otherwise they are the addresses of the network interfaces, followed by the public addresses that a router forwards to this node.
+// There are none while the port is closed.
 func (h *Host) Addrs() []string {
+	if !h.IsPortOpen() {
+		return nil
+	}
+
 	addrs := h.announcedAddrs(h.listening())
 	for _, a := range h.nat.publicAddrs() {
 		if len(h.config.Announce) == 0 && !ma.Contains(addrs, a) {
@@ -131,7 +136,7 @@ func usefulAddrs(found []ma.Multiaddr, own []hostaddr.Address) []ma.Multiaddr {
 	return found
 }
 
-// Connect dials peers at multiaddrs that end in /p2p/ and an id, all at the same time. It returns the peers that
+// Connect dials peers at multiaddrs that end in /p2p/ and an id, all at once and without any backoff. It returns the peers that
 // it reached, and an error that names the others. If a multiaddr has only an id, Connect waits for that peer to dial in: see Caller.
 func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.NodeID, err error) {
 	var (
@@ -161,6 +166,9 @@ func (h *Host) Connect(ctx context.Context, addrs []string) (reached []cluster.N
 		work.Go(func() {
 			id := cluster.NodeID(p.String())
 			h.p2p.Peerstore().AddAddrs(p, addrs, peerstore.TempAddrTTL)
+
+			// An earlier dial may have failed only because the peer had not opened its port yet.
+			h.ClearBackoff(id)
 			err := h.dialPeer(ctx, p, awaitCall[p])
 
 			mu.Lock()
