@@ -31,6 +31,7 @@ func guardWith(kind cluster.KeyKind, secret string) (*Guard, string) {
 	state.Keys[id] = cluster.Key{ID: id, Hash: hash, User: "alice", Role: cluster.RoleUser, Kind: kind}
 	public := func(cluster.NodeID) (ed25519.PublicKey, error) { return fixedKey.Public().(ed25519.PublicKey), nil }
 	sessions := Sessions{Self: "node", Key: fixedKey, Boot: "boot", PublicKey: public}
+	sessions.SignOuts = &SignOuts{State: func() *cluster.State { return state }}
 	return NewGuard(GuardConfig{}, sessions, cluster.NewSecret(), func() *cluster.State { return state }, nil), id
 }
 

@@ -58,6 +58,7 @@ func newUsers(t *testing.T, cfg GuardConfig) *users {
 		t.Fatal(err)
 	}
 	p := &users{state: cluster.NewState(), sessions: Sessions{Self: "node", Key: private, PublicKey: func(cluster.NodeID) (ed25519.PublicKey, error) { return public, nil }}}
+	p.sessions.SignOuts = &SignOuts{State: func() *cluster.State { return p.state }}
 	p.do(t, cluster.NewFound(time.Now(), "node", "node", nil))
 	p.machine = cluster.NewSecret()
 	p.guard = NewGuard(cfg, p.sessions, p.machine, func() *cluster.State { return p.state }, func(r *http.Request, what string, status int, refused bool) {

@@ -5,6 +5,7 @@ import (
 	"encoding/base64"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/golang-jwt/jwt/v5"
@@ -12,15 +13,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// sessionTTL is how long a session is valid. It is also the tolerance for different clocks on two nodes.
+// sessionTTL is how long a session's token is valid. It is also the tolerance for different clocks on two nodes.
 const sessionTTL = 15 * time.Minute
 
-// refreshSessionTTL is how long the web UI stays signed in after its last use. machineSessionTTL is the same for the user who runs the
-// machine.
-const (
-	refreshSessionTTL = 30 * 24 * time.Hour
-	machineSessionTTL = 12 * time.Hour
-)
+// machineSessionTTL takes the place of cluster.SessionTTL for the user who runs the machine.
+const machineSessionTTL = 12 * time.Hour
 
 // refreshAudience marks the audience of a session in a cookie. Such a session is valid only for getting new sessions.
 const refreshAudience = " refresh "
@@ -36,15 +33,32 @@ type Sessions struct {
 	Boot string
 	// PublicKey returns the public key of a node.
 	PublicKey func(cluster.NodeID) (ed25519.PublicKey, error)
+	SignOuts  *SignOuts
 }
 
-// Issue returns a session for an identified caller, and when it expires.
+// sessionClaims are the claims of a token or a cookie.
+type sessionClaims struct {
+	jwt.RegisteredClaims
+	SessionID string `json:"sid,omitempty"`
+	Began     int64  `json:"auth_time,omitempty"`
+}
+
+// session returns the sign-in to which the claims belong. 0.10.0 names none, so each of its tokens and cookies begins one of its own.
+func (c sessionClaims) session() cluster.Session {
+	if c.SessionID != "" {
+		return cluster.Session{ID: c.SessionID, Began: c.Began}
+	}
+	return cluster.Session{ID: cluster.KeyID(cluster.HashSecret(fmt.Sprint(c.Issuer, c.Audience, c.ExpiresAt.Unix())))}
+}
+
+// Issue returns a token of an identified caller's session, and when it expires.
 //
 // If pageSecret is given, the session is for the web UI's cookie. It lasts longer, but can only be exchanged for new sessions, and only
 // together with that secret. A cookie alone would not be safe, because browsers send it to all ports of a machine. The web UI keeps the
 // secret in the browser's storage, which only pages of the same port can read.
 func (s *Sessions) Issue(c cluster.Caller, clusterID, pageSecret string, now time.Time) (text string, expires time.Time, err error) {
-	claims := jwt.RegisteredClaims{
+	claims := sessionClaims{SessionID: c.Session.ID, Began: c.Session.Began}
+	claims.RegisteredClaims = jwt.RegisteredClaims{
 		Issuer:   string(s.Self),
 		Audience: jwt.ClaimStrings{sessionAudience(clusterID, pageSecret)},
 		Subject:  c.Key,
@@ -52,7 +66,7 @@ func (s *Sessions) Issue(c cluster.Caller, clusterID, pageSecret string, now tim
 
 	ttl := sessionTTL
 	if pageSecret != "" {
-		ttl = refreshSessionTTL
+		ttl = cluster.SessionTTL
 	}
 	if c.Key == machineKey {
 		claims.ID = s.Boot
@@ -75,8 +89,30 @@ func sessionAudience(clusterID, pageSecret string) string {
 
 // caller verifies a session and returns its caller. The error is errNoKey if no member of this cluster signed the session.
 func (s *Sessions) caller(text, pageSecret string, state *cluster.State, now time.Time) (cluster.Caller, error) {
-	// The parser fills in the claims before it asks for the issuer's key. Only a current member is accepted as the issuer.
-	var claims jwt.RegisteredClaims
+	claims, err := s.parse(text, state, now, sessionTTL)
+	hasExpired := errors.Is(err, jwt.ErrTokenExpired)
+	isOurs := (err == nil || hasExpired) && slices.Contains(claims.Audience, sessionAudience(state.ClusterID, pageSecret))
+	switch {
+	case !isOurs:
+		return cluster.Caller{}, fmt.Errorf("%w: the session belongs to another cluster", errNoKey)
+	case hasExpired:
+		return cluster.Caller{}, signInAgain("the session has expired")
+	}
+
+	caller, err := s.subject(claims, state, now)
+	if err != nil {
+		return cluster.Caller{}, err
+	}
+	caller.Session = claims.session()
+	if s.SignOuts.Ended(caller) {
+		return cluster.Caller{}, signInAgain("this session was signed out")
+	}
+	return caller, nil
+}
+
+// parse checks that a current member has signed a token or a cookie, and that it has not been expired for longer than leeway.
+func (s *Sessions) parse(text string, state *cluster.State, now time.Time, leeway time.Duration) (claims sessionClaims, err error) {
+	// The parser fills in the claims before it asks for the issuer's key.
 	issuerKey := func(*jwt.Token) (any, error) {
 		issuer := cluster.NodeID(claims.Issuer)
 		if err := state.Admit(issuer); err != nil {
@@ -84,22 +120,17 @@ func (s *Sessions) caller(text, pageSecret string, state *cluster.State, now tim
 		}
 		return s.PublicKey(issuer)
 	}
-	_, err := jwt.ParseWithClaims(text, &claims, issuerKey,
+	_, err = jwt.ParseWithClaims(text, &claims, issuerKey,
 		jwt.WithValidMethods([]string{jwt.SigningMethodEdDSA.Alg()}),
-		jwt.WithAudience(sessionAudience(state.ClusterID, pageSecret)),
 		jwt.WithExpirationRequired(),
-		jwt.WithLeeway(sessionTTL),
+		jwt.WithLeeway(leeway),
 		jwt.WithTimeFunc(func() time.Time { return now }),
 	)
+	return claims, err
+}
 
-	signInAgain := func(why string) error { return &identityError{errors.New(why), "sign in again"} }
-	switch {
-	case errors.Is(err, jwt.ErrTokenExpired) && !errors.Is(err, jwt.ErrTokenInvalidAudience):
-		return cluster.Caller{}, signInAgain("the session has expired")
-	case err != nil:
-		return cluster.Caller{}, fmt.Errorf("%w: the session belongs to another cluster", errNoKey)
-	}
-
+// subject returns the caller for whom verified claims were issued.
+func (s *Sessions) subject(claims sessionClaims, state *cluster.State, now time.Time) (cluster.Caller, error) {
 	// The user who runs a machine has no API key, and has no rights on other machines.
 	if claims.Subject == machineKey {
 		if claims.Issuer == string(s.Self) && claims.ID == s.Boot {
@@ -114,3 +145,5 @@ func (s *Sessions) caller(text, pageSecret string, state *cluster.State, now tim
 	}
 	return callerOf(k), nil
 }
+
+func signInAgain(why string) error { return &identityError{errors.New(why), "sign in again"} }

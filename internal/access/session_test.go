@@ -116,9 +116,42 @@ func TestTheCookieOnlyRenewsSessions(t *testing.T) {
 			t.Errorf("the cookie alone: %d", got)
 		}
 		half = "half"
-		time.Sleep(refreshSessionTTL + 2*sessionTTL)
+		time.Sleep(cluster.SessionTTL + 2*sessionTTL)
 		if got := ask(api.RefreshPath, kept, ""); got != 401 {
 			t.Errorf("after a month: %d", got)
+		}
+	})
+}
+
+func TestACookieOfThePreviousReleaseEndsWithTheSessionThatItHasRenewed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newUsers(t, GuardConfig{})
+		caller, err := p.guard.identifyBearer(p.key(t, "alice", cluster.RoleUser))
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		// A caller without a Session gets the claims of 0.10.0.
+		renew := func(cookie, pageSecret string) (cluster.Caller, error) {
+			return p.sessions.caller(cookie, pageSecret, p.state, time.Now())
+		}
+		laptop, _, _ := p.sessions.Issue(caller, p.state.ClusterID, "laptop", time.Now())
+		phone, _, _ := p.sessions.Issue(caller, p.state.ClusterID, "phone", time.Now())
+		renewed, err := renew(laptop, "laptop")
+		if err != nil {
+			t.Fatal(err)
+		}
+
+		r := httptest.NewRequest("POST", "/api/v1/auth/logout", nil)
+		r.Header.Set("Authorization", "Bearer "+issued(t, p, renewed))
+		time.Sleep(24 * time.Hour) // the laptop has slept, and its token has expired
+		p.sessions.SignOut(r)
+
+		if _, err := renew(laptop, "laptop"); err == nil {
+			t.Error("got a session for the laptop's cookie, want none")
+		}
+		if _, err := renew(phone, "phone"); err != nil {
+			t.Errorf("got %v for the phone's cookie, want a session", err)
 		}
 	})
 }

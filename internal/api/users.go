@@ -125,4 +125,6 @@ type Session struct {
 	ExpiresAt time.Time        `json:"expires_at"`
 	User      string           `json:"user"`
 	Role      cluster.UserRole `json:"role"`
+	// Account differs between users who have had the same name. It is missing for the user who runs the machine.
+	Account string `json:"account,omitempty"`
 }

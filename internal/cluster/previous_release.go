@@ -21,6 +21,17 @@ func (c Command) namesSources() bool {
 	return false
 }
 
+// accountsFormat is the first StateFormat with Key.Account and EndSessions.
+const accountsFormat = 14
+
+// namesAccounts reports whether a command has an Account.
+func (c Command) namesAccounts() bool {
+	if c.Restore != nil {
+		return slices.ContainsFunc(c.Restore.Users, func(u UserRights) bool { return u.Account != "" })
+	}
+	return c.CreateKey != nil && c.CreateKey.Key.Account != ""
+}
+
 // ForPreviousRelease returns a command without the fields that 0.10.0 does not know, if it can do without them. The leader finds the
 // sources of such models after the upgrade: see View.FindSource.
 func (c Command) ForPreviousRelease() Command {
@@ -32,8 +43,18 @@ func (c Command) ForPreviousRelease() Command {
 		c.Place = &place
 	}
 
+	if c.CreateKey != nil {
+		create := *c.CreateKey
+		create.Key.Account = ""
+		c.CreateKey = &create
+	}
+
 	if c.Restore != nil {
 		restore := *c.Restore
+		restore.Users = slices.Clone(restore.Users)
+		for i := range restore.Users {
+			restore.Users[i].Account = ""
+		}
 		restore.Models = slices.Clone(restore.Models)
 		for i := range restore.Models {
 			restore.Models[i].Source = ""

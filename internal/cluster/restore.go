@@ -22,11 +22,12 @@ type UserRights struct {
 	Models   []string `json:"models,omitempty"`
 	Limits   []Limit  `json:"limits,omitempty"`
 	Priority Priority `json:"priority,omitzero"`
+	Account  string   `json:"account,omitempty"` // as in Key
 }
 
 // UserRights returns the key's user and rights.
 func (k Key) UserRights() UserRights {
-	return UserRights{Name: k.User, Role: k.Role, Models: k.Models, Limits: k.Limits, Priority: k.Priority}
+	return UserRights{Name: k.User, Role: k.Role, Models: k.Models, Limits: k.Limits, Priority: k.Priority, Account: k.Account}
 }
 
 // malformed returns what is malformed about the user, or "".
@@ -34,6 +35,8 @@ func (u UserRights) malformed() string {
 	switch {
 	case !validName(u.Name) || strings.ToLower(u.Name) != u.Name:
 		return "the user's name is malformed"
+	case !ValidAccount(u.Account):
+		return "the account is malformed"
 	case !slices.Contains(UserRoles(), u.Role):
 		return "the role is unknown"
 	case len(u.Models) > maxPatterns || slices.ContainsFunc(u.Models, func(pattern string) bool { return !ValidPattern(pattern) }):

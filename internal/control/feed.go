@@ -239,8 +239,11 @@ func (f *feed) sendUpdates(ctx context.Context, conn *websocket.Conn, who cluste
 	}
 }
 
-// rightsChanged reports whether a user's API key has become invalid or got other rights since the caller was identified.
+// rightsChanged reports whether a caller has signed out since it was identified, or its API key has become invalid or got other rights.
 func (f *feed) rightsChanged(who cluster.Caller) bool {
+	if who.Session.ID != "" && f.deps.Sessions.Ended(who) {
+		return true
+	}
 	if who.User == "" {
 		return false
 	}

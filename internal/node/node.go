@@ -323,7 +323,7 @@ func (n *Node) openMesh() error {
 	if err != nil {
 		return err
 	}
-	n.sessions, err = newSessions(key, n.id)
+	n.sessions, err = n.newSessions(key)
 	if err != nil {
 		return err
 	}

@@ -149,6 +149,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.survey.Run,
 		n.settings.Run,
 		n.webhook.Run,
+		n.retrySignOuts,
 	}
 	for _, run := range cannotFail {
 		group.Go(func() error {

@@ -7,6 +7,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -165,7 +166,7 @@ func TestUsersComeBackWithoutAccess(t *testing.T) {
 	before := must(t, clusterOf("new"), key("ann", cluster.RoleAdministrator))
 	commands, _ := restore(b, before)
 	after := must(t, before, commands...)
-	if diff := cmp.Diff(before.Keys, after.Keys) + cmp.Diff(map[string]cluster.UserRights{"bob": {Name: "bob", Role: cluster.RoleOperator}}, after.Keyless); diff != "" {
+	if diff := cmp.Diff(before.Keys, after.Keys) + cmp.Diff(map[string]cluster.UserRights{"bob": {Name: "bob", Role: cluster.RoleOperator, Account: old.ClusterID}}, after.Keyless); diff != "" {
 		t.Error(diff)
 	}
 	for s, waits := range map[*cluster.State]bool{before: false, after: true, must(t, after, removeBob): false, must(t, after, key("bob", cluster.RoleUser)): false} {
@@ -196,8 +197,11 @@ func TestALargeRestoreTakesEffectWholeOrNotAtAll(t *testing.T) {
 			t.Errorf("after %s: %v, %d models", meanwhile.Kind(), err, len(after.Models))
 		}
 	}
+	// A user who was added before there were accounts comes back with that of their cluster.
+	users := slices.Clone(b.Users)
+	users[0].Account = b.ClusterID
 	for _, after := range []*cluster.State{must(t, s, forget("unrelated"), last), must(t, s, again...)} {
-		if got := Of(after, now, true); !cmp.Equal(b.Models, got.Models) || !cmp.Equal(b.Users, got.Users) || after.Restoring != nil {
+		if got := Of(after, now, true); !cmp.Equal(b.Models, got.Models) || !cmp.Equal(users, got.Users) || after.Restoring != nil {
 			t.Errorf("%d models, people %v", len(got.Models), got.Users)
 		}
 	}
