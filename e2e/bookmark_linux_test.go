@@ -8,17 +8,16 @@ import (
 )
 
 // TestABookmarkOutlivesTheInvitingNode invites a phone on desk, closes its browser, unplugs desk, and opens the bookmark.
-// Of the addresses of ollamamax.local, that of desk comes first.
+// The phone can always find ollamamax.local. Of its addresses, that of desk comes first.
 func TestABookmarkOutlivesTheInvitingNode(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]struct{ mDNS, nameOwner, want string }{
-		"with mDNS":                    {"yes", "desk", "ollamamax.local"},
-		"without mDNS":                 {"", "desk", "10.11.43.2"},
-		"another cluster has the name": {"yes", "neighbour", "10.11.43.2"},
+	for name, c := range map[string]struct{ flags, want string }{
+		"at the node that stays on": {"", "10.11.43.2"},
+		"at the cluster's name":     {" --address http://ollamamax.local:11435", "ollamamax.local"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			chromium, npm := browser(t), newNPMClients(t)
-			h := newHome(t, "desk", "nas", "neighbour", "phone")
+			h := newHome(t, "desk", "nas", "phone")
 			on := func(machine, command string) string {
 				text, err := h.types(h.machines[machine], command)
 				if err != nil {
@@ -31,13 +30,10 @@ func TestABookmarkOutlivesTheInvitingNode(t *testing.T) {
 				on(machine, "ollamamax serve --listen :11435"+flags)
 			}
 
-			serve(c.nameOwner, "")
+			serve("desk", "")
 			patiently(t, "the name is announced", func() bool {
-				return strings.Contains(h.machines[c.nameOwner].serves.output.String(), "can reach the cluster as")
+				return strings.Contains(h.machines["desk"].serves.output.String(), "can reach the cluster as")
 			})
-			if c.nameOwner != "desk" {
-				serve("desk", "")
-			}
 			serve("nas", " --join "+on("desk", "ollamamax token create"))
 			if c.want != "ollamamax.local" { // otherwise the name alone must do
 				on("desk", "ollamamax config set --node nas node.always_on true")
@@ -46,8 +42,8 @@ func TestABookmarkOutlivesTheInvitingNode(t *testing.T) {
 
 			phone := h.machines["phone"]
 			on("phone", "echo nameserver 127.0.0.1 >resolv.conf && mount --bind resolv.conf /etc/resolv.conf")
-			link := invitationLink.FindString(on("desk", "ollamamax invite phone"))
-			phone.env = append(phone.env, "LINK="+link, "BROWSER="+chromium, "MDNS="+c.mDNS, "WANT="+c.want)
+			link := invitationLink.FindString(on("desk", "ollamamax invite phone"+c.flags))
+			phone.env = append(phone.env, "LINK="+link, "BROWSER="+chromium, "WANT="+c.want)
 			page := h.background(phone, "sh -c 'cd "+npm.dir+" && exec node bookmark.mjs'")
 			page.needs(t, 0)
 			h.within(h.network, "ip link set desk down")

@@ -88,7 +88,7 @@ func (p *newcomer) spendsTheNight() {
 		p.nodes[name].root("systemctl kill --signal STOP ollamamax")
 	}
 
-	// After a minute, the cluster has raised its alerts, and Chromium has forgotten the name's addresses.
+	// After a minute, the cluster has raised its alerts.
 	time.Sleep(65 * time.Second)
 	p.phone.does("openBookmark")
 	p.phone.does("seeCalmOverview", "studio and tower are away")

@@ -21,10 +21,6 @@ type tourPhone struct {
 // newTourPhone starts the browser on the home's machine "phone". It expects every response to be the story.
 func newTourPhone(h *home, chromium, story string) *tourPhone {
 	phone := h.machines["phone"]
-	if text, err := h.types(phone, "echo nameserver 127.0.0.1 >resolv.conf && mount --bind resolv.conf /etc/resolv.conf"); err != nil {
-		h.t.Fatalf("give the phone its resolver: %v\n%s", err, text)
-	}
-
 	folder := newNPMClients(h.t).dir
 	phone.env = append(phone.env, "BROWSER="+chromium, "STORY="+story)
 	return &tourPhone{t: h.t, folder: folder, program: h.background(phone, "sh -c 'cd "+folder+" && exec node tour.mjs'")}

@@ -3,13 +3,14 @@ import assert from 'node:assert/strict'
 import { existsSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { chromium } from 'playwright-core'
-import { compute, expect } from './browser.mjs'
+import { assertAbsent, compute, expect } from './browser.mjs'
 import { expectNoFlaws, watch } from './checks.mjs'
-import { resolveByMDNS, waitForLookups } from './mdns.mjs'
+import { resolveByMDNS } from './mdns.mjs'
 import { patience } from './patience.mjs'
 
-const { LINK: link, BROWSER: executablePath, MDNS: hasMDNS, WANT: want, HOME: home } = process.env
+const { LINK: link, BROWSER: executablePath, WANT: want, HOME: home } = process.env
 const problems = []
+const namedRequests = []
 
 async function inBrowser(url, use) {
   const args = ['--no-sandbox', '--no-proxy-server']
@@ -18,7 +19,7 @@ async function inBrowser(url, use) {
     const page = await browser.newPage()
     page.setDefaultTimeout(patience)
     watch(page, problems)
-    await page.addInitScript(waitForLookups)
+    page.on('request', (request) => new URL(request.url()).hostname === 'ollamamax.local' && namedRequests.push(request.url()))
     await page.goto(url)
     return await use(page)
   } finally {
@@ -35,7 +36,7 @@ async function chat(page, message) {
   await page.getByText('first token after').waitFor()
 }
 
-if (hasMDNS) resolveByMDNS()
+resolveByMDNS()
 const bookmark = await inBrowser(link, async (page) => {
   await tap(page, 'Get my API key')
   const offered = `http://${want}:11435/ui/`
@@ -43,6 +44,7 @@ const bookmark = await inBrowser(link, async (page) => {
   await page.getByText('Use other apps', { exact: true }).click()
   await expect(page.locator('.programs code').first()).toHaveText(`http://${want}:11435`, { useInnerText: true })
   await expect(page.locator('.programs code', { hasText: 'docker run' })).toHaveText(/OLLAMA_BASE_URL=http:\/\/10\./)
+  if (want !== 'ollamamax.local') await assertAbsent(page.getByText('ollamamax.local'), 'got the name on the page, want only what the admin chose')
   await expectNoFlaws(page, 'welcome')
   await tap(page, 'Open OllamaMax')
   await chat(page, 'The first question')
@@ -64,4 +66,5 @@ await inBrowser(bookmark, async (page) => {
   await tap(page, 'Chat history')
   await page.getByText('The first question').first().waitFor()
 })
+if (want !== 'ollamamax.local') assert.deepEqual(namedRequests, [], 'requests to a name that any device can claim')
 assert.deepEqual(problems, [])

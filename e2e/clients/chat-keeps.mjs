@@ -242,15 +242,15 @@ async function twoTabsAtOnce() {
 }
 
 const storedTitles = () => page.evaluate(async () => {
-  const { listChats } = await import('./chat-store.js'), { now } = await import('./feed.js')
-  return (await listChats(JSON.stringify([now.nodes.cluster_id, 'ann']))).map((entry) => entry.title)
+  const { listChats } = await import('./chat-store.js'), { chatOwner } = await import('./chat.js')
+  return (await listChats(chatOwner())).map((entry) => entry.title)
 })
 
 /** Stores a chat in the format of 0.9.0. @returns {Promise<Texts>} */
 async function aChatOfAnEarlierRelease() {
   await compute(page, async () => {
-    const { now } = await import('./feed.js')
-    const common = { id: 'old', owner: JSON.stringify([now.nodes.cluster_id, 'ann']), model: 'talks', saved: 1 }
+    const { chatOwner } = await import('./chat.js')
+    const common = { id: 'old', owner: chatOwner(), model: 'talks', saved: 1 }
     const answer = { text: 'Old response', thoughts: '', node: 'studio', seams: [], foot: 'Stopped.' }
 
     const opening = indexedDB.open('ollamamax-chats', 1)

@@ -425,8 +425,8 @@ async function theNextPerson() {
 
   await exchange('Of Bob', 'Yes.')
   await page.evaluate(async () => {
-    const { saveChat } = await import('./chat-store.js'), { findChat } = await import('./chat-keeper.js'), { now } = await import('./feed.js')
-    const chat = await findChat(JSON.stringify([now.nodes.cluster_id, 'bob']), sessionStorage.openChat)
+    const { saveChat } = await import('./chat-store.js'), { findChat } = await import('./chat-keeper.js'), { chatOwner } = await import('./chat.js')
+    const chat = await findChat(chatOwner(), sessionStorage.openChat)
     for (let i = 1; i <= 50; i++) await saveChat({ ...chat, id: `copy ${i}`, turns: [{ ...chat.turns[0], question: `Number ${i}` }] })
   })
   await press('Chat history')

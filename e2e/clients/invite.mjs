@@ -10,8 +10,6 @@ try {
   page.on('console', (message) => message.type() === 'error' && problems.push(message.text()))
   page.on('pageerror', (error) => problems.push(error.message))
 
-  // The phone has no mDNS. Its lookup stays unanswered, because one that fails before the page gives up is an error in the console.
-  await page.route((url) => url.hostname === 'ollamamax.local', () => {})
   for (let visit = 0; visit < 2; visit++) { // a messenger looks first
     await page.goto('about:blank')
     await page.goto(link)

@@ -20,8 +20,3 @@ export function resolveByMDNS() {
     asking.once('message', reply).send(query, 5353, '224.0.0.251')
   })
 }
-
-/** Runs in the page. An invitation settles for its own address after a few seconds, which a busy machine can take for any response. */
-export function waitForLookups() {
-  if (location.pathname.endsWith('/invite')) AbortSignal.timeout = () => new AbortController().signal
-}

@@ -5,19 +5,16 @@ import { existsSync, readFileSync } from 'node:fs'
 import { setTimeout as pause } from 'node:timers/promises'
 import { assertAbsent, expect, launch } from './browser.mjs'
 import { watch } from './checks.mjs'
-import { resolveByMDNS, waitForLookups } from './mdns.mjs'
 
 const { STORY: story, OLLAMAMAX_SHOTS: shots } = process.env
-const bookmark = 'http://ollamamax.local:11435/ui/'
 const problems = []
 
-resolveByMDNS()
 const browser = await launch('--no-proxy-server')
 const context = await browser.newContext({ viewport: { width: 390, height: 844 }, isMobile: true, hasTouch: true, reducedMotion: 'reduce' })
-await context.addInitScript(waitForLookups)
 
 let page
 let key
+let bookmark
 
 /** @type {(text: string) => string} */
 const words = (text) => text.trim().split(/\s+/).join(' ')
@@ -34,6 +31,7 @@ async function openTab(url) {
 }
 
 async function accept(link) {
+  bookmark = new URL('.', link).href
   await openTab(link)
   await tap('Get my API key')
   key = await page.locator('#key').textContent()
@@ -45,7 +43,7 @@ async function accept(link) {
   await go('Chat')
 }
 
-/** Opens the web UI of one node, as a phone without mDNS does. */
+/** Opens the web UI of one node. */
 async function signInAt(url) {
   await openTab(url)
   const field = page.locator('input[name=key]')

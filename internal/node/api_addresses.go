@@ -79,16 +79,6 @@ func (n *Node) publishMDNSName(ctx context.Context) {
 	}
 }
 
-// mdnsAPIAddrs returns the API's address under the cluster's mDNS name, or nil if this node does not publish that name.
-// The invitation page switches to this address if the browser can reach it.
-func (n *Node) mdnsAPIAddrs() []string {
-	_, port, err := net.SplitHostPort(n.Addr())
-	if err != nil || n.cfg.LoopbackOnly() || !n.cfg.P2P.MDNS {
-		return nil
-	}
-	return []string{net.JoinHostPort(localname.Name, port)}
-}
-
 // memberAPIs returns the addresses of the members' APIs.
 func (n *Node) memberAPIs() []string { return n.View().APIs() }
 

@@ -96,13 +96,10 @@ func (n *Node) serveAPI(w http.ResponseWriter, r *http.Request) {
 }
 
 // servePage serves the files of the web UI. Their headers list the nodes' addresses, unless the request uses a foreign host name and so
-// may come from a hostile page.
+// may come from a hostile page. An invitation's page needs none, because it talks only to its own node.
 func (n *Node) servePage(w http.ResponseWriter, r *http.Request) {
 	addresses := n.memberAPIs
-	if r.URL.Path == page.Root+"invite" {
-		addresses = n.mdnsAPIAddrs
-	}
-	if access.UnderForeignName(r) {
+	if access.UnderForeignName(r) || r.URL.Path == page.Root+"invite" {
 		addresses = func() []string { return nil }
 	}
 	page.Handler(addresses).ServeHTTP(w, r)

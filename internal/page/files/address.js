@@ -1,37 +1,14 @@
 // @ts-check
-// Finds the address that is most likely to stay up. A browser keeps a session and its chats for one address only, so an invitation
-// moves there before it is used.
+// Finds the address that is most likely to stay up, for bookmarks and clients.
 import { h, command } from './parts.js';
 import { exposedURL, home, now, self } from './feed.js';
 
 /** @typedef {{name: string, condition: string, stays_on?: boolean, intermittent?: boolean}} Machine */
 
 export const clusterName = 'ollamamax.local';
-const lookUpTakes = 2500; // milliseconds at most
 
 /** @type {(url: string) => boolean} */
 export const isLoopback = url => /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(url).hostname);
-
-/** Returns a URL with the cluster's name, or '' unless it has a plain address of a LAN. @type {(url: string) => string} */
-export function byClusterName(url) {
-  const { hostname, origin } = new URL(url);
-  const onLAN = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(hostname) && url === origin;
-  return onLAN ? url.replace(hostname, clusterName) : '';
-}
-
-/** Returns the page's URL under the cluster's name, or '' unless that leads this browser to the same cluster. @returns {Promise<string>} */
-export async function lookUpClusterName() {
-  const url = byClusterName(home);
-  const isAnnounced = document.querySelector(`meta[name=nodes][content^="${clusterName}"]`);
-  if (!url || !isAnnounced) return '';
-  try {
-    const response = await fetch(url + '/ui/nodes.html', { signal: AbortSignal.timeout(lookUpTakes), cache: 'no-store' });
-    const members = (await response.text()).split(/["\s]/);
-    return members.includes(location.host) ? url : '';
-  } catch {
-    return ''; // the browser has no mDNS, or another cluster has the name
-  }
-}
 
 /** @returns {Machine[]} */
 const nodes = () => /** @type {{nodes: Machine[]} | null} */ (now.nodes)?.nodes || [];

@@ -1,7 +1,8 @@
 // Chooses and draws the view.
 import { h, ask, morphKids, tell } from './parts.js';
 import { icon } from './icons.js';
-import { now, me, hasData, watch, self, signIn, signOut, back } from './feed.js';
+import { now, me, hasData, watch, self, signIn, back } from './feed.js';
+import { finishSignOut, session, signOut } from './sign-out.js';
 import { overview, fitNames } from './overview.js';
 import { nodeRoutes } from './node-routes.js';
 import { problems, troubles } from './problems.js';
@@ -37,7 +38,7 @@ function draw() {
   if (!me.out && !hasData()) return showContact();
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;
   shown = name;
-  const kids = [me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
+  const kids = [me.leaving ? signedOut() : me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
   main.className = 'v-' + name;
   const focused = document.activeElement;
   if (other) main.replaceChildren(...kids); else morphKids(main, kids);
@@ -52,8 +53,12 @@ function draw() {
 function leave() {
   const warning = chatModule?.unsavedWarning();
   if (warning) return ask({ title: 'Sign out and lose unsaved text?', text: warning, yes: 'Sign out', danger: true, run: signOut });
-  signOut().catch(problem => tell(problem.message));
+  signOut();
 }
+
+// signedOut has no form, because the reload that follows would empty it.
+const signedOut = () => h('div', { class: 'door' }, h('h1', {}, 'You are signed out'),
+  h('p', { class: 'dim' }, 'You can close this tab. To sign in again, wait until this page’s node responds, or open the address of another node.'));
 
 // door returns the form to sign in with a key. Invitations have their own page.
 const door = () => h('form', { class: 'door', onsubmit: async event => {
@@ -75,4 +80,5 @@ document.querySelector('.skip').onclick = event => { event.preventDefault(); mai
 main.addEventListener('focusin', () => { if (more) { more = false; draw(); } }); // the open menu would cover the chat's form
 addEventListener('resize', fitNames);
 setInterval(() => { if (!document.hidden) soon(); }, 1000); // updates the times on the page
-watch(soon);
+session.addEventListener('out', () => { document.getElementById('ask').close(); draw(); });
+finishSignOut().then(() => watch(soon));

@@ -1,5 +1,5 @@
 // @ts-check
-// Stores chats in the browser's database. Each belongs to one user of one cluster, and stays until they delete it.
+// Stores chats in the browser's database. Each belongs to one account, and stays until its user deletes it.
 
 /**
  * @typedef {{node: string, at: number}} Seam Another node went on at this place of the text.
@@ -117,7 +117,7 @@ async function transact(work) {
 export const listChats = owner => transact(entries => result(entries.index('owner').getAll(owner)));
 
 /**
- * A join changes the cluster's ID, so the user without an API key takes their chats along.
+ * Joining or leaving a cluster changes its ID, so the user without an API key takes their chats along.
  * @type {(owner: string) => Promise<void>}
  */
 export const claimChats = owner => transact(async (entries, chats) => {

@@ -4,6 +4,7 @@
 import { h, morph, morphKids, num, tag, tell } from './parts.js';
 import { icon, squareButton } from './icons.js';
 import { now, me } from './feed.js';
+import { session } from './sign-out.js';
 import { servingNodes, whyUnavailable } from './availability.js';
 import { dialog, closeDialog } from './chat-dialogs.js';
 import { acceptDrops } from './chat-drop.js';
@@ -50,6 +51,8 @@ keeper.addEventListener('elsewhere', () => {
   followOtherTabs();
 });
 
+session.addEventListener('out', () => { for (const writing of responses.values()) writing.stop(); });
+
 // A response goes on while the user looks at another view, or signs in again.
 setInterval(() => { if (responses.size > 0) chatChanged(); }, 1000);
 
@@ -66,9 +69,12 @@ export function chat() {
 /** Says why closing the page would lose text, or ''. */
 export const unsavedWarning = () => whyUnsaved(open.owner);
 
+/** Returns the owner under which chats are stored. The machine's owner has no account, and a node of 0.10.0 names none. */
+export const chatOwner = () => JSON.stringify([me.account || /** @type {any} */ (now).nodes.cluster_id, me.user]);
+
 /** Updates the chat after new data. */
 function chatChanged() {
-  const owner = JSON.stringify([/** @type {any} */ (now).nodes.cluster_id, me.user || '']);
+  const owner = chatOwner();
   if (owner !== open.owner) changeUser(owner);
 
   form.offerModels();

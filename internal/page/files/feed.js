@@ -1,5 +1,6 @@
 // Gets the UI's data over one WebSocket. If the node fails, the UI fails over to another one.
 import { allow, realmFor } from './reach.js';
+import { cookieIsGone, pageSecret } from './cookie.js';
 import { rateMeter } from './rates.js';
 import { addressesOf, failoverURLs, isMember, urlsOf } from './failover.js';
 
@@ -14,7 +15,9 @@ const received = new Set(); // the topics that have arrived
 // hasData reports whether a view can be drawn. Before that, it would say that there are no models.
 export const hasData = () => received.has('nodes') && received.has('models');
 // me is the person who is signed in. The token is '' if nobody is; a page on the machine itself can still read.
-export const me = { token: '', user: '', role: '', out: false };
+// out says that the page needs a key, and leaving that it has signed out and waits to be reloaded.
+const nobody = { token: '', user: '', account: '', role: '' };
+export const me = { ...nobody, out: false, leaving: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];
 export const may = role => ranks.indexOf(me.role) >= ranks.indexOf(role);
 // isGuest reports whether the person was invited only to use models. They get no advice that only an operator can follow.
@@ -31,12 +34,12 @@ const open = n => n.api_addr && !/^(127\.|localhost|\[::)/.test(n.api_addr);
 export const exposedURL = n => open(n) ? scheme(n) + n.api_addr : '';
 const exposed = () => (now.nodes?.nodes || []).filter(open);
 // machines returns the URLs of the nodes' APIs, beginning with the current one.
-const machines = () => [...new Set([base, home, ...failoverURLs(exposed(), self(), base)])];
+export const machines = () => [...new Set([base, home, ...failoverURLs(exposed(), self(), base)])];
 // nearestURL returns the URL of an exposed node in the network that the browser is using.
 export const nearestURL = n => urlsOf(n, exposed(), base)[0];
 
 // mayGetSession reports whether a URL is known to lead to this cluster. A name or a proxy that the person has opened is taken on trust.
-async function mayGetSession(url) {
+export async function mayGetSession(url) {
   const isConnected = url === base && !now.lost;
   if (isConnected) return true;
 
@@ -49,7 +52,7 @@ const notResponding = () => new Error('The node is not responding. Try again in 
 export async function call(method, path, body, at = base, token = me.token, patience = 30000) {
   if (!await mayGetSession(at)) throw notResponding();
   const headers = {};
-  if (at === home && path.startsWith('/api/v1/auth/')) headers['X-Page-Half'] = half();
+  if (at === home && path.startsWith('/api/v1/auth/')) headers['X-Page-Half'] = pageSecret();
   if (token) headers.Authorization = 'Bearer ' + token;
   if (body !== undefined) headers['Content-Type'] = 'application/json';
   let answer;
@@ -62,30 +65,19 @@ export async function call(method, path, body, at = base, token = me.token, pati
   throw Object.assign(problem, { status: answer.status, code: e?.code });
 }
 
-// half returns a secret without which the session cookie is worth nothing. Browsers send cookies to all ports of a machine, but show localStorage only to pages of the same port.
-function half() {
-  try { return localStorage.half ||= crypto.getRandomValues(new Uint32Array(4)).join('-'); } catch { return 'none'; } // the browser may forbid storage
-}
-
 // signIn uses a key, or the code with which `ollamamax ui` opened the page. Without either, it renews the session.
 export async function signIn(key) {
   const refresh = '/api/v1/auth/refresh'; // try the cookie first: it lasts longer than a session, but only the page's own machine gets it
   const session = key ? await call('POST', '/api/v1/auth/login', {}, base, key) : await call('POST', refresh, {}, home, '', 5000).catch(() => call('POST', refresh, {}));
-  Object.assign(me, { token: session.token, user: session.user, role: session.role, out: false });
+  if (key && base === home) cookieIsGone();
+  if (!me.leaving) Object.assign(me, { token: session.token, user: session.user, account: session.account, role: session.role, out: false });
 }
 /** A node that needs no API key treats an ended session as none, and refuses to renew it. @param {{status?: number}} problem */
 function forgetSession({ status }) {
-  if (status === 400) Object.assign(me, { token: '', user: '', role: '' });
+  if (status === 400) Object.assign(me, nobody);
 }
-// Each tab holds a token of its own, so the others are told.
-const otherTabs = new BroadcastChannel('ollamamax-sign-out');
-otherTabs.onmessage = () => location.reload();
-
-export async function signOut() {
-  await call('POST', '/api/v1/auth/logout', {}, home); // only this machine can delete the cookie
-  otherTabs.postMessage('');
-  location.reload();
-}
+// disconnect forgets the user, and ends the feed for good.
+export const disconnect = () => Object.assign(me, nobody, { out: true, leaving: true });
 
 // watch signs in, connects, and calls callback after each change of the data.
 export async function watch(callback) {
@@ -118,6 +110,7 @@ function isUnresponsive(node, time) {
 
 let tries = 0, renewed = false;
 async function connect() {
+  if (me.leaving) return;
   const all = machines(), at = all[tries % all.length];
   try { await call('GET', '/api/v1/cluster/leader', undefined, at, me.token, 2000); } catch (problem) {
     if (![401, 403].includes(problem.status) || !me.user && at !== home) return again(); // the person who runs this machine has no rights on other machines
@@ -133,6 +126,7 @@ async function connect() {
   const withRates = rateMeter();
   socket.onclose = end;
   socket.onmessage = event => {
+    if (me.leaving) end();
     if (over) return;
     const m = JSON.parse(event.data);
     now.at = Date.now();

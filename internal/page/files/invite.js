@@ -1,9 +1,10 @@
 // @ts-check
 // The page of an invitation. Only its button uses the invitation up, because messengers open links to show a preview.
 import { h, command } from './parts.js';
-import { call, home, now, signIn } from './feed.js';
-import { bookmark, byClusterName, clusterName, lookUpClusterName } from './address.js';
+import { call, home, now } from './feed.js';
+import { bookmark } from './address.js';
 import { programs } from './programs.js';
+import { session, switchUser } from './sign-out.js';
 
 /** @typedef {{invitation: string, key: string, user?: string, role?: string}} Progress */
 
@@ -31,6 +32,23 @@ function keep(next) {
   return next;
 }
 
+function forgetKey() {
+  try { sessionStorage.removeItem('invitation'); } catch { /* nothing was kept */ }
+}
+
+/** @type {(role?: string) => string} */
+const firstView = role => role === 'user' ? './#/chat' : './';
+
+/** Lets a bookmark of this page lead to the web UI. The invitation is used up, so it is no secret any more. @param {Progress} progress */
+function noteAccepted({ invitation, role }) {
+  try { localStorage.acceptedInvitation = JSON.stringify({ invitation, role }); } catch { /* the browser may forbid storage */ }
+}
+
+/** @returns {{invitation: string, role: string} | undefined} */
+function lastAccepted() {
+  try { return JSON.parse(localStorage.acceptedInvitation); } catch { return undefined; }
+}
+
 /**
  * The main button, with a place for its error.
  * @param {string} label
@@ -53,7 +71,11 @@ function offer(progress) {
   const accept = async () => {
     const { user, role } = await call('POST', '/api/v1/invitations/accept',
       { invitation: progress.invitation, key: progress.key });
-    await welcome(keep({ ...progress, user, role }));
+    await switchUser(progress.key);
+
+    const accepted = keep({ ...progress, user, role });
+    noteAccepted(accepted);
+    await welcome(accepted);
     main.focus();
   };
   main.replaceChildren(
@@ -67,18 +89,14 @@ async function welcome({ key, user, role }) {
   // Without the list of nodes, the page offers its own address.
   now.nodes = await call('GET', '/api/v1/cluster/status', undefined, home, key, 3000).catch(() => null);
   const open = async () => {
-    await signIn(key); // sets the cookie with which the page signs in
-    try { sessionStorage.removeItem('invitation'); } catch { /* nothing was kept */ }
-    location.replace(role === 'user' ? './#/chat' : './');
+    forgetKey();
+    location.replace(firstView(role));
   };
   const line = command(key, { said: 'Copied.' });
   line.querySelector('code').id = 'key';
   const title = h('h1', {}, `Welcome, ${user}`);
   const keySection = (/** @type {string} */ heading, /** @type {string} */ text) =>
     h('section', { class: 'made' }, h('h2', {}, heading), h('p', {}, text), line);
-  const nameNotFound = h('p', { class: 'dim' }, byClusterName(home)
-    && `This browser did not find the cluster at ${clusterName}, which works through any node. `
-    + 'It may lack mDNS, or another cluster may have that name.');
 
   if (role === 'user') {
     return main.replaceChildren(
@@ -87,7 +105,7 @@ async function welcome({ key, user, role }) {
       keySection('To chat on other devices too',
         'Copy this key first, because it will not be shown again. It is your password, and the API key for other apps.'),
       bookmark(),
-      h('details', { class: 'other-apps' }, h('summary', {}, 'Use other apps'), programs(key, role), nameNotFound));
+      h('details', { class: 'other-apps' }, h('summary', {}, 'Use other apps'), programs(key, role)));
   }
 
   main.replaceChildren(
@@ -96,17 +114,22 @@ async function welcome({ key, user, role }) {
       + 'Anyone who has it can use the cluster in your name.'),
     step('Open OllamaMax', open),
     bookmark(),
-    nameNotFound,
     programs(key, role));
 }
 
 /** @param {Progress} progress */
-async function start(progress) {
-  if (progress.user) return welcome(progress);
-  const anyNode = await lookUpClusterName();
-  if (anyNode) return location.replace(`${anyNode}/ui/invite${location.hash}`);
-  offer(progress);
+function start(progress) {
+  const accepted = lastAccepted();
+  if (progress.user) welcome(progress);
+  else if (accepted?.invitation === progress.invitation) location.replace(firstView(accepted.role));
+  else offer(progress);
 }
+
+// Whoever comes next must not find the key. An invitation that is not accepted yet keeps its own, because its request may be repeated.
+session.addEventListener('out', () => {
+  if (begin().user) forgetKey();
+  main.replaceChildren(h('h1', {}, 'You are signed out'));
+});
 
 start(begin());
 addEventListener('hashchange', () => location.reload()); // another link was opened in this tab

@@ -2,7 +2,7 @@
 // What a person enters in a program, so that it uses the cluster.
 import { h, code, command } from './parts.js';
 import { me } from './feed.js';
-import { byClusterName, clusterName, isLoopback, steadiestNode, steadiestURL } from './address.js';
+import { clusterName, isLoopback, steadiestNode, steadiestURL } from './address.js';
 
 const powerShell = navigator.userAgent.includes('Windows');
 
@@ -28,11 +28,8 @@ function reachOf(url, role) {
     return remark('These addresses work only on this machine. For other machines and for containers, expose a node on the network: '
       + 'run `ollamamax install --listen :11435` there, with sudo on Linux and macOS.');
   }
-  if (new URL(url).hostname === clusterName) {
-    return Boolean(steadiestNode()) && remark(`A client that cannot find this name, such as one in a container, needs \`${steadiestNode()}\`.`);
-  }
-  const anyNode = byClusterName(url);
-  return Boolean(anyNode) && remark(`On most home networks, \`${anyNode}\` works as long as any exposed node is online.`);
+  const needsNode = new URL(url).hostname === clusterName && Boolean(steadiestNode());
+  return needsNode && remark(`A client that cannot find this name, such as one in a container, needs \`${steadiestNode()}\`.`);
 }
 
 /**

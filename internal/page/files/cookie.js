@@ -1,0 +1,28 @@
+// @ts-check
+// Holds the secret without which the session cookie is worth nothing. Browsers send cookies to all ports of a machine, but show
+// localStorage only to pages of the same port. Scripts cannot delete the cookie, but they can forget its secret.
+
+const newSecret = () => crypto.getRandomValues(new Uint32Array(4)).join('-');
+
+/** If the browser cannot store the secret, no later request has it, so the cookie never counts. @returns {string} */
+export function pageSecret() {
+  try { return localStorage.half ||= newSecret(); } catch { return newSecret(); }
+}
+
+/** Makes the cookie useless, and notes that its node has yet to end its session. */
+export function voidCookie() {
+  try {
+    localStorage.removeItem('half');
+    localStorage.voidCookie = '1';
+  } catch { /* the browser may forbid storage */ }
+}
+
+/** @returns {boolean} */
+export function hasVoidCookie() {
+  try { return Boolean(localStorage.voidCookie); } catch { return false; }
+}
+
+/** Call it when the node has deleted or replaced the cookie. */
+export function cookieIsGone() {
+  try { localStorage.removeItem('voidCookie'); } catch { /* the browser may forbid storage */ }
+}
