@@ -144,7 +144,8 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 		if want := strings.ReplaceAll(string(wantModels), string(oldB.ID()), string(b.ID())); string(gotModels) != want {
 			t.Errorf("the models are %s, want %s", gotModels, want)
 		}
-		if diff := cmp.Diff(append(saved.Users, cluster.UserRights{Name: "zoe", Role: cluster.RoleAdministrator}), got.Users); diff != "" {
+		zoe := cluster.UserRights{Name: "zoe", Role: cluster.RoleAdministrator, Account: a.State().AccountOf("zoe")}
+		if diff := cmp.Diff(append(saved.Users, zoe), got.Users); diff != "" {
 			t.Error(diff)
 		}
 		c.AwaitWithin(10*time.Second, "the model on the new b", func() bool {
