@@ -10,6 +10,13 @@ export const clusterName = 'ollamamax.local';
 /** @type {(url: string) => boolean} */
 export const isLoopback = url => /^((.+\.)?localhost|127\.[\d.]+|0\.0\.0\.0|\[::1?\])$/.test(new URL(url).hostname);
 
+/** Returns a URL with the cluster's name, or '' unless it has a plain address of a LAN. @type {(url: string) => string} */
+export function byClusterName(url) {
+  const { hostname, origin } = new URL(url);
+  const onLAN = /^(10|172\.(1[6-9]|2\d|3[01])|192\.168)(\.\d+)+$/.test(hostname) && url === origin;
+  return onLAN ? url.replace(hostname, clusterName) : '';
+}
+
 /** @returns {Machine[]} */
 const nodes = () => /** @type {{nodes: Machine[]} | null} */ (now.nodes)?.nodes || [];
 
