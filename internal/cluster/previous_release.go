@@ -32,6 +32,15 @@ func (c Command) namesAccounts() bool {
 	return c.CreateKey != nil && c.CreateKey.Key.Account != ""
 }
 
+// expiryFormat is the first StateFormat with Key.KeyExpiresAt and ChangeRights.ExpiresAt.
+const expiryFormat = 14
+
+// setsExpiry reports whether a command has an expiry that 0.10.0 does not know. It cannot do without it, because the key would never end.
+func (c Command) setsExpiry() bool {
+	ofInvitation := c.CreateKey != nil && !c.CreateKey.Key.KeyExpiresAt.IsZero()
+	return ofInvitation || (c.ChangeRights != nil && c.ChangeRights.ExpiresAt != nil)
+}
+
 // ForPreviousRelease returns a command without the fields that 0.10.0 does not know, if it can do without them. The leader finds the
 // sources of such models after the upgrade: see View.FindSource.
 func (c Command) ForPreviousRelease() Command {
@@ -65,6 +74,9 @@ func (c Command) ForPreviousRelease() Command {
 	}
 	return c
 }
+
+// KnowsDevices reports whether a node hides other machines' models from devices without a key, and reports its OpenPort.
+func (n *Node) KnowsDevices() bool { return n.StateFormat >= sourcesFormat }
 
 // ReadMarksOfPreviousRelease turns what 0.10.0 reports as a pulled or created model into an original.
 func (m *Model) ReadMarksOfPreviousRelease() {

@@ -120,6 +120,10 @@ type Node struct {
 	lastView  atomic.Pointer[cluster.View]  // what activateOnChange saw last
 	lastState atomic.Pointer[cluster.State] // likewise
 
+	// Which nodes' Ollamas accept connections from the network: see watchOpenPorts.
+	openPorts      atomic.Pointer[map[cluster.NodeID]bool]
+	portsMayDiffer chan struct{}
+
 	// Sleep and Wake-on-LAN.
 	waker   *wake.Waker
 	sleeper *wake.Sleeper

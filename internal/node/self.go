@@ -18,6 +18,7 @@ import (
 // newView returns the builder of the View, the immutable snapshot of the cluster from which all decisions are made.
 func (n *Node) newView() *view.Builder {
 	n.viewChanged = make(chan struct{}, 1)
+	n.portsMayDiffer = make(chan struct{}, 1)
 	return view.New(view.Deps{
 		Log:    n.log,
 		Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers),
@@ -25,8 +26,11 @@ func (n *Node) newView() *view.Builder {
 		Load:   n.load,
 		Judge:  n.health.Judge,
 		Risk:   n.risk,
-		Mark:   n.waker.Mark,
 		Ask:    n.askForHearsay,
+		Mark: func(nodes []*cluster.Node) {
+			n.waker.Mark(nodes)
+			n.markOpenPorts(nodes)
+		},
 		Agreed: func() (*cluster.State, view.Agreement) {
 			agreed := n.member.RaftStatus()
 			return n.member.State(), view.Agreement{
@@ -49,6 +53,7 @@ func (n *Node) viewPublished(urgent bool) {
 	n.activateOnChange()
 
 	periodic.Wake(n.viewChanged)
+	periodic.Wake(n.portsMayDiffer)
 	n.promptCache.Notify()
 	n.presence.Notify()
 	n.settings.Notify()
@@ -113,6 +118,7 @@ func (n *Node) describeSelf() *cluster.Node {
 	self.NotAboveGPUPercent = n.settings.Current().Schedule.Availability.NotAboveGPUPercent
 
 	n.describeModels(self)
+	n.describeDevices(self)
 	n.describeCache(self)
 	n.local.Describe(self)
 	n.local.DescribeGuests(self, n.member.State().Models)
