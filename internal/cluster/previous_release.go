@@ -22,6 +22,17 @@ func (c Command) namesSources() bool {
 	return false
 }
 
+// accountsFormat is the first StateFormat with Key.Account and EndSessions.
+const accountsFormat = 14
+
+// namesAccounts reports whether a command has an Account.
+func (c Command) namesAccounts() bool {
+	if c.Restore != nil {
+		return slices.ContainsFunc(c.Restore.Users, func(u UserRights) bool { return u.Account != "" })
+	}
+	return c.CreateKey != nil && c.CreateKey.Key.Account != ""
+}
+
 // expiryFormat is the first StateFormat with Key.KeyExpiresAt and ChangeRights.ExpiresAt.
 const expiryFormat = 14
 
@@ -43,8 +54,18 @@ func (c Command) ForPreviousRelease() Command {
 		c.Place = &place
 	}
 
+	if c.CreateKey != nil {
+		create := *c.CreateKey
+		create.Key.Account = ""
+		c.CreateKey = &create
+	}
+
 	if c.Restore != nil {
 		restore := *c.Restore
+		restore.Users = slices.Clone(restore.Users)
+		for i := range restore.Users {
+			restore.Users[i].Account = ""
+		}
 		restore.Models = slices.Clone(restore.Models)
 		for i := range restore.Models {
 			restore.Models[i].Source = ""

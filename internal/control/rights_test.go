@@ -30,7 +30,8 @@ func newKeyring(t *testing.T) *keyring {
 	k := &keyring{http.NewServeMux(), cluster.NewState(), func() {}}
 	k.state.ClusterID = "c"
 	apply := func(_ context.Context, c cluster.Command) (err error) {
-		k.state, err = k.state.Apply(c)
+		// As beside a node of the previous release, a command loses the fields that it can do without.
+		k.state, err = k.state.Apply(c.ForPreviousRelease())
 		return err
 	}
 	for secret, key := range map[string]cluster.Key{
