@@ -1,9 +1,6 @@
 package models
 
 import (
-	"context"
-
-	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
@@ -17,7 +14,8 @@ func (m *Models) isResolved(name, digest string) bool {
 	return isDesired && desired.Digest == digest && desired.IsResolved()
 }
 
-// mayAskRegistry reports whether a job may ask its model's registry for what no node has.
+// mayAskRegistry reports whether a job may ask its model's registry for what no node has. The order to fetch may overtake its
+// placement, so callers keep asking for supply.UntilTold.
 func (m *Models) mayAskRegistry(j *job) bool {
 	isResolved := m.isResolved(j.name, j.digest)
 
@@ -31,16 +29,4 @@ func (m *Models) mayAskRegistry(j *job) bool {
 // originOf returns the origin of a job's blobs.
 func (m *Models) originOf(j *job, name manifest.Name) supply.Origin {
 	return supply.Origin{Name: name, MayAskRegistry: func() bool { return m.mayAskRegistry(j) }}
-}
-
-// awaitPlacement waits briefly for the placement that has asked for a job, because the order to fetch may overtake it.
-func (m *Models) awaitPlacement(ctx context.Context, j *job) {
-	ctx, cancel := m.withAgreeTimeout(ctx)
-	defer cancel()
-
-	for !m.mayAskRegistry(j) && m.deps.State().Version < j.request.Version {
-		if !periodic.Sleep(ctx, supply.LookEvery) {
-			return
-		}
-	}
 }
