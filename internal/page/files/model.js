@@ -66,6 +66,7 @@ function canUnload(r) {
 const unload = (m, fixed) => ask({
   title: `Unload ${tag(m.name)}?`, yes: 'Unload model', same: 'ollamamax stop ' + typed(m),
   text: ['The model is unloaded on all nodes once its running requests have finished. The next request loads it again.',
+    !may('operator') && 'It stays loaded wherever somebody else has used it.',
     fixed.length > 0 && `It stays loaded on ${fixed.map(where).join(', ')}, because only Ollama can unload a model.`,
     m.wanted?.preload && 'Preloading is on for this model, so the cluster will load it again shortly.'],
   run: async () => {
