@@ -116,7 +116,8 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
 	}
 
-	if len(s.Pending) == 0 {
+	// The strangers that a node sees after it has left are its former cluster.
+	if len(s.Pending) == 0 || s.Removed() {
 		return
 	}
 	fmt.Fprintln(w, "\nThese nodes on the local network are not in the cluster. To add them, run `ollamamax token create`:")

@@ -80,15 +80,16 @@ func invite(ctx context.Context, cmd *cobra.Command, c *api.Client, request api.
 		qrterminal.GenerateHalfBlock(invitation.Link, qrterminal.L, cmd.OutOrStdout())
 		fmt.Fprintf(cmd.ErrOrStderr(), "Send this link to %s, or let them scan it. It works once, until %s.\n",
 			invitation.User, invitation.ExpiresAt.Local().Format("Jan 2 15:04"))
-		if invitation.KeyExpiresAt != nil {
-			fmt.Fprintf(cmd.ErrOrStderr(), "Their API key expires on %s.\n", invitation.KeyExpiresAt.Local().Format("Jan 2 2006 15:04"))
-		}
 		if invitation.NoFallback {
 			fmt.Fprintf(cmd.ErrOrStderr(), "It includes neither Ollama's cloud nor fallback providers. "+
 				"To add them, run `ollamamax user change %s --allow-cloud`.\n", invitation.User)
 		}
 	}
 
+	if invitation.KeyExpiresAt != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "The API key of %s expires on %s.\n",
+			invitation.User, invitation.KeyExpiresAt.Local().Format("Jan 2 2006 15:04"))
+	}
 	printRestoredRights(cmd, invitation.User, invitation.Restored)
 	printInheritedRights(cmd, invitation.User, invitation.Inherited)
 	warnOfRestrictedAdmin(cmd, invitation.User, cluster.UserRole(strings.ToLower(request.Role)), request.Models)

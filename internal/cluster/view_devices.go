@@ -73,11 +73,11 @@ func (v *View) withoutHidden() *View {
 
 	hidden := map[hiddenReplica]bool{}
 	for key, number := range v.catalog.numbers {
-		open := v.OpenAt(v.Self, key)
-		shown.holders[number].Store(&open)
+		visible := v.VisibleAt(v.Self, key)
+		shown.holders[number].Store(&visible)
 
 		for _, r := range v.Holders(key) {
-			if !slices.ContainsFunc(open, func(o Replica) bool { return o.ID() == r.ID() }) {
+			if !slices.ContainsFunc(visible, func(other Replica) bool { return other.ID() == r.ID() }) {
 				hidden[hiddenReplica{r.ID(), key}] = true
 			}
 		}
@@ -90,40 +90,41 @@ func (v *View) withoutHidden() *View {
 	return &shown
 }
 
-// OpenAt returns the holders of a model that the devices of an entry node may use.
-func (v *View) OpenAt(entry NodeID, model string) []Replica {
+// VisibleAt returns the holders of a model that the devices of an entry node may use.
+func (v *View) VisibleAt(entry NodeID, model string) (visible []Replica) {
 	holders := v.Holders(model)
-
-	// Another machine's replica of the very same model tells a device nothing new, and lets its requests fail over.
-	isHidden := func(r Replica) bool {
-		opensIt := func(other Replica) bool {
-			isSame := other.ID() == r.ID() || (other.Model.Digest != "" && r.Is(other.Model.Digest))
-			return isSame && v.isOpenAt(entry, other, holders)
-		}
-		return !slices.ContainsFunc(holders, opensIt)
-	}
-	if !slices.ContainsFunc(holders, isHidden) {
+	isPrivate := func(r Replica) bool { return !v.isSharedWith(entry, r) }
+	if !slices.ContainsFunc(holders, isPrivate) {
 		return holders
 	}
+	shared := slices.DeleteFunc(slices.Clone(holders), isPrivate)
 
-	// Many requests go to the entry node's Ollama, which would use its own replica for the name.
-	isHiddenThere := func(r Replica) bool { return r.ID() == EngineID{Node: entry} && isHidden(r) }
-	if slices.ContainsFunc(holders, isHiddenThere) {
-		return nil
+	for _, r := range holders {
+		// A private replica of the very same model tells a device nothing new, and lets its requests fail over.
+		isSame := func(s Replica) bool { return s.ID() == r.ID() || (s.Model.Digest != "" && r.Is(s.Model.Digest)) }
+		if slices.ContainsFunc(shared, isSame) {
+			visible = append(visible, r)
+			continue
+		}
+
+		// If the entry node's own Ollama has a private version, the whole name is hidden. Many requests go to that Ollama in any case.
+		if r.ID() == (EngineID{Node: entry}) {
+			return nil
+		}
 	}
-	return slices.DeleteFunc(slices.Clone(holders), isHidden)
+	return visible
 }
 
-// isOpenAt reports whether one of a model's holders belongs to the entry node, to the cluster, or to a machine that shares its models.
-func (v *View) isOpenAt(entry NodeID, r Replica, holders []Replica) bool {
-	owner := v.Owner(r)
-	if owner != "" {
+// isSharedWith reports whether a replica belongs to the entry node, to the cluster, or to a machine that shares its models.
+func (v *View) isSharedWith(entry NodeID, r Replica) bool {
+	if owner := v.Owner(r); owner != "" {
 		return v.SharesWith(owner, entry)
 	}
 
 	// Until the leader has found a model's source, its managed replicas may be those of any machine with an original.
-	isOriginal := func(other Replica) bool { return other.IsMain() && !other.Model.Placed }
-	return !v.desired[CanonicalModel(r.Model.Name)].LacksSource() || !slices.ContainsFunc(holders, isOriginal)
+	isOriginal := func(other Replica) bool { return !other.Model.Placed }
+	mayHaveOwner := v.desired[CanonicalModel(r.Model.Name)].LacksSource() && slices.ContainsFunc(v.Replicas(r.Model.Name), isOriginal)
+	return !mayHaveOwner
 }
 
 // SharesWith reports whether the devices of an entry node may use the models of a machine.

@@ -101,6 +101,19 @@ func TestAnInvitationsKeyExpiresAndItsLinkDoesNotOutlastIt(t *testing.T) {
 	}
 }
 
+func TestASecondInvitationDoesNotOutlastTheGuestsKey(t *testing.T) {
+	const day = 24 * time.Hour
+	for fields, want := range map[string]time.Duration{
+		"": 30 * day, `,"expires":"60d"`: 60 * day, `,"expires":"never"`: 0, `,"no_inherit":true`: 0,
+	} {
+		k := newKeyring(t)
+		k.accept(t, k.invite(t, `,"expires":"30d"`))
+		if got := max(0, k.state.Keys[idOf(k.invite(t, fields))].KeyExpiresAt.Sub(noon)); got != want {
+			t.Errorf("with %q, got a key for %s, want %s", fields, got, want)
+		}
+	}
+}
+
 func TestAKeysExpiryCanBeSetExtendedAndRemoved(t *testing.T) {
 	k := newKeyring(t)
 	for expires, want := range map[string]time.Time{"2h": noon.Add(2 * time.Hour), "never": {}} {

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -48,6 +49,32 @@ func (c *Control) withInheritedRights(request api.KeyRequest, liftsBar bool) (ap
 	// This key only serves the description. An invalid request is reported when the real key is made.
 	k, _ := newKey(request, from.Kind, nil)
 	return request, backup.Rights(k.UserRights())
+}
+
+// expiryOfInvited returns when the key of an invitation expires, or the zero time for never. Unless the request says so, the key for a
+// guest's second device does not outlast the keys that the guest has.
+func (c *Control) expiryOfInvited(request api.InvitationRequest) (latest time.Time, err error) {
+	if request.Expires != "" || request.NoInherit {
+		return c.expiryAfter(request.Expires)
+	}
+
+	for _, k := range c.validKeys() {
+		if k.User != strings.ToLower(request.User) {
+			continue
+		}
+
+		expiry := k.ExpiresAt
+		if k.Kind == cluster.Invitation {
+			expiry = k.KeyExpiresAt
+		}
+		if expiry.IsZero() {
+			return time.Time{}, nil
+		}
+		if expiry.After(latest) {
+			latest = expiry
+		}
+	}
+	return latest, nil
 }
 
 // asksForAdmin reports whether a request names the admin role. Such a key inherits no model restriction, because a restricted key cannot

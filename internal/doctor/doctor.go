@@ -83,7 +83,8 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		}
 
 		diagnoseDrain(n, found.add(TopicDrained))
-		diagnoseService(n, add)
+		diagnoseLeft(n, warn)
+		diagnoseSettingsFile(n, add)
 		for t := range n.Targets() {
 			diagnoseEngine(t, add)
 			found.warnings = append(found.warnings, diagnoseExposure(t, network.Exposed)...)
@@ -91,6 +92,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		diagnoseHardware(n, faults, add, found.warn(TopicOffload))
 		found.well = append(found.well, suggestLargerBatch(n, s.Nodes)...)
 		found.well = append(found.well, diagnoseModelFolder(n)...)
+		found.well = append(found.well, describeHiddenModels(n, network.Exposed)...)
 		diagnoseGameRule(n, warn)
 		diagnoseLending(n, add)
 		diagnoseSplitModels(n, add)

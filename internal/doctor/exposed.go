@@ -27,17 +27,24 @@ func diagnoseExposure(t cluster.Target, exposed []api.ExposedEngine) (warnings [
 			Warning:       true,
 			whatOfSeveral: fmt.Sprintf(what, t.Engine.Called(), "the node's network address"),
 		})
-
-		if len(e.Hidden) > 0 {
-			warnings = append(warnings, Finding{
-				Where:   t.Name(),
-				What:    "devices without an API key do not get these models of other machines here: " + strings.Join(e.Hidden, ", "),
-				Remedy:  "If they should, run `" + cluster.ShareCommand + "` on the machine that has the original",
-				Warning: true,
-			})
-		}
 	}
 	return warnings
+}
+
+// describeHiddenModels names the models that a node hides from the devices on its open port.
+func describeHiddenModels(n *cluster.Node, exposed []api.ExposedEngine) (found []Finding) {
+	for _, e := range exposed {
+		if e.Node != n.Name || len(e.Hidden) == 0 {
+			continue
+		}
+		found = append(found, Finding{
+			Where:      n.Name,
+			What:       "devices without an API key do not get these models of other machines here: " + strings.Join(e.Hidden, ", "),
+			Remedy:     "If they should, run `" + cluster.ShareCommand + "` on the machine that has the original",
+			Suggestion: true,
+		})
+	}
+	return found
 }
 
 func howToClose(e *cluster.Engine, port uint16) string {

@@ -102,14 +102,20 @@ func diagnoseDrain(n *cluster.Node, add addFunc) {
 	}
 }
 
-// diagnoseService reports a node that was removed, or has an error in its configuration file.
-func diagnoseService(n *cluster.Node, add addFunc) {
-	if n.Left != "" {
-		add(n.Name, "it is no longer in the cluster, and reports that it is not ready",
-			"To keep it as a single node, run `ollamamax key create NAME` there. To rejoin it, run "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax uninstall")+
-				" there, then "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax install --join TOKEN")+
-				". Without the service, run `ollamamax serve --join TOKEN`")
+// diagnoseLeft warns of a node that has left its cluster. It serves its own clients, so its owner may want nothing more.
+func diagnoseLeft(n *cluster.Node, warn addFunc) {
+	if n.Left == "" {
+		return
 	}
+	warn(n.Name, "it is no longer in the cluster, and tells load balancers that it is not ready",
+		"To keep it as a single node, run `ollamamax key create NAME` there. To rejoin it, run "+
+			cluster.AsInstaller(n.OS, n.PerUser, "ollamamax uninstall")+" there, which also deletes the installed program, and then "+
+			cluster.AsInstaller(n.OS, n.PerUser, "ollamamax install --join TOKEN")+
+			" with your download. Without the service, run `ollamamax serve --join TOKEN`")
+}
+
+// diagnoseSettingsFile reports an error in a node's configuration file.
+func diagnoseSettingsFile(n *cluster.Node, add addFunc) {
 	if n.BadSettings != "" {
 		add(n.Name, "its configuration file has an error: "+n.BadSettings,
 			"Correct the file there, or OllamaMax may not start again. Run `ollamamax config check` there to list the errors")

@@ -22,15 +22,15 @@ func (g *Gateway) viewOf(ctx context.Context) *cluster.View {
 	return g.deps.View().For(cluster.CallerOf(ctx).IsDevice)
 }
 
-// mustNameOpenModels refuses a device's request that names any model but the ones that it sees. An engine may know more spellings than
+// mustNameVisibleModels refuses a device's request that names any model but the ones that it sees. An engine may know more spellings than
 // the node does, so a name that nobody has gets the same error as a hidden one.
-func (g *Gateway) mustNameOpenModels(x *exchange, req *request) error {
+func (g *Gateway) mustNameVisibleModels(x *exchange, req *request) error {
 	if !g.viewOf(x.ctx).HidesAny() {
 		return nil
 	}
 
 	for _, name := range req.modelsRead() {
-		if name == "" || g.isOpen(x.ctx, name) {
+		if name == "" || g.isVisible(x.ctx, name) {
 			continue
 		}
 
@@ -38,7 +38,7 @@ func (g *Gateway) mustNameOpenModels(x *exchange, req *request) error {
 		if err := g.learnOwnModels(x.ctx); err != nil {
 			return err
 		}
-		if !g.isOpen(x.ctx, name) {
+		if !g.isVisible(x.ctx, name) {
 			return notFoundForDevice(g.deps.View(), name)
 		}
 	}
@@ -48,7 +48,7 @@ func (g *Gateway) mustNameOpenModels(x *exchange, req *request) error {
 	v := g.deps.View()
 	key, _ := v.Lookup(base)
 	mayBeHiddenHere := g.viewOf(x.ctx).Hides(v.SelfNode().Main(), key) || cluster.DigestName(base)
-	if mayBeHiddenHere && !g.isOpen(x.ctx, base) {
+	if mayBeHiddenHere && !g.isVisible(x.ctx, base) {
 		return notFoundForDevice(v, base)
 	}
 	return nil
@@ -66,8 +66,8 @@ func (req *request) modelsRead() []string {
 	return append([]string{req.Model}, req.fields.Names...)
 }
 
-// isOpen reports whether a name stands for a model that the caller sees, for an alias of one, or for one of Ollama's cloud.
-func (g *Gateway) isOpen(ctx context.Context, name string) bool {
+// isVisible reports whether a name stands for a model that the caller sees, for an alias of one, or for one of Ollama's cloud.
+func (g *Gateway) isVisible(ctx context.Context, name string) bool {
 	v := g.viewOf(ctx)
 	isListed := func(model string) bool {
 		key, _ := v.Lookup(cluster.WithRegistry(model))
@@ -81,11 +81,11 @@ func (g *Gateway) withoutHidden(ctx context.Context, models []string) []string {
 	if !g.viewOf(ctx).HidesAny() {
 		return models
 	}
-	open := slices.DeleteFunc(slices.Clone(models), func(model string) bool { return !g.isOpen(ctx, model) })
-	if len(open) == 0 {
+	visible := slices.DeleteFunc(slices.Clone(models), func(model string) bool { return !g.isVisible(ctx, model) })
+	if len(visible) == 0 {
 		return models
 	}
-	return open
+	return visible
 }
 
 // learnOwnModels returns when the View has the models of this machine's Ollama.
@@ -135,22 +135,4 @@ func (g *Gateway) hidesOwnModel(ctx context.Context) bool {
 	v := g.viewOf(ctx)
 	own := v.SelfNode().Main()
 	return v.HidesAny() && slices.ContainsFunc(own.Models, func(m cluster.Model) bool { return v.Hides(own, m.Name) })
-}
-
-// mustBeOpenToOldNode refuses a request for a private model that has come in on the open port of a node of 0.10.0. Such a node hides
-// nothing from devices, and does not say whether one has sent the request.
-func (g *Gateway) mustBeOpenToOldNode(x *exchange, req *request, own cluster.Target) error {
-	v := g.deps.View()
-	entry := v.Node(cluster.NodeID(x.guest()))
-	if entry == nil || entry.KnowsDevices() || entry.OpenPort == cluster.PortClosed {
-		return nil
-	}
-
-	_, isHeld := own.Model(req.Key())
-	isOwn := func(r cluster.Replica) bool { return r.ID() == own.ID() }
-	if !isHeld || slices.ContainsFunc(v.OpenAt(entry.ID, req.Key()), isOwn) {
-		return nil
-	}
-	return refuse(http.StatusForbidden, fmt.Sprintf("model '%s' is not shared with devices, and port 11434 of %s is open to the network: "+
-		"ask the owner of %[2]s to upgrade OllamaMax, or the model's owner to run `%s` there", excerpt(req.Model), entry.Name, cluster.ShareCommand))
 }

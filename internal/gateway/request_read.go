@@ -60,7 +60,7 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 
 	g.awaitFreshModel(x, d.Model)
 	g.recheckOwnEngine(x, d.Model)
-	if err := cmp.Or(g.mustNameOpenModels(x, &d.request), g.mustSpareClustersModel(x, &d.request)); err != nil {
+	if err := cmp.Or(g.mustNameVisibleModels(x, &d.request), g.mustSpareClustersModel(x, &d.request)); err != nil {
 		return err
 	}
 	d.lookUp(g.viewOf(x.ctx))

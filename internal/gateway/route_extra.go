@@ -88,7 +88,7 @@ func (g *Gateway) forwardModel(x *exchange) {
 	d.Accepts = cluster.ChosenFirst
 	d.lookUp(v)
 	req := d.done()
-	if err := cmp.Or(req.mayName(x.r, name), g.mustNameOpenModels(x, req)); err != nil {
+	if err := cmp.Or(req.mayName(x.r, name), g.mustNameVisibleModels(x, req)); err != nil {
 		g.fail(x, err)
 		return
 	}

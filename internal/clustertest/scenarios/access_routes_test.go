@@ -117,13 +117,15 @@ var routeRows = []routeRow{
 	{admits: admins, routes: []string{
 		"GET /api/v1/config", "POST /api/v1/config/reload", "GET /api/v1/cluster/config", "PATCH /api/v1/cluster/config",
 		"POST /api/v1/engines", "DELETE /api/v1/engines/{engine}", "POST /api/v1/webhook/test",
-		"POST /api/v1/cluster/join", "POST /api/v1/cluster/leave", "DELETE /api/v1/nodes/{node}", "POST /api/v1/nodes/{node}/rename",
+		"POST /api/v1/cluster/join", "DELETE /api/v1/nodes/{node}", "POST /api/v1/nodes/{node}/rename",
 		"GET /api/v1/nodes/{node}/config", "GET /api/v1/nodes/{node}/logs", "GET /api/v1/nodes/{node}/diagnostics",
 		"GET /api/v1/audit", "POST /api/v1/backup", "POST /api/v1/restore", "POST /api/v1/auth/code",
 		"GET /api/v1/tokens", "POST /api/v1/tokens", "DELETE /api/v1/tokens/{id}",
 		"GET /api/v1/keys", "POST /api/v1/keys", "PATCH /api/v1/keys/{id}", "DELETE /api/v1/keys/{id}", "POST /api/v1/keys/{id}/rotate",
 		"GET /api/v1/users", "PATCH /api/v1/users/{user}", "DELETE /api/v1/users/{user}", "POST /api/v1/invitations",
 	}},
+	// This route reads no body, so a broken parameter keeps the node in its cluster.
+	{admits: admins, routes: []string{"POST /api/v1/cluster/leave"}, path: "/api/v1/cluster/leave?force=maybe"},
 
 	// Changing the node's own machine.
 	{admits: nodeOwner, routes: []string{"PUT /api/v1/lend"}, body: `{}`},
