@@ -117,14 +117,31 @@ func (v *View) VisibleAt(entry NodeID, model string) (visible []Replica) {
 
 // isSharedWith reports whether a replica belongs to the entry node, to the cluster, or to a machine that shares its models.
 func (v *View) isSharedWith(entry NodeID, r Replica) bool {
+	key := CanonicalModel(r.Model.Name)
+	desired := v.desired[key]
+
+	// With Ollama alone, the entry node would have pulled a public model that its own programs use.
+	if r.Node.ID == entry && r.Model.Used && desired.IsResolved() {
+		return true
+	}
 	if owner := v.Owner(r); owner != "" {
-		return v.SharesWith(owner, entry)
+		return v.SharesWith(v.firstOwner(owner, r), entry)
 	}
 
 	// Until the leader has found a model's source, its managed replicas may be those of any machine with an original.
 	isOriginal := func(other Replica) bool { return !other.Model.Placed }
-	mayHaveOwner := v.desired[CanonicalModel(r.Model.Name)].LacksSource() && slices.ContainsFunc(v.Replicas(r.Model.Name), isOriginal)
+	mayHaveOwner := desired.LacksSource() && slices.ContainsFunc(v.Replicas(key), isOriginal)
 	return !mayHaveOwner
+}
+
+// firstOwner returns the machine from which a replica's present owner has inherited the model, or else that owner.
+func (v *View) firstOwner(owner NodeID, r Replica) NodeID {
+	for _, held := range v.Replicas(r.Model.Name) {
+		if held.Node.ID == owner && held.Model.CopiedFrom != "" && r.IsMain() {
+			return held.Model.CopiedFrom
+		}
+	}
+	return owner
 }
 
 // SharesWith reports whether the devices of an entry node may use the models of a machine.

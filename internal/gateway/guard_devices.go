@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
 // A device is a caller without a key that reaches Ollama's port from the network. Its requests read a View without the models that other
@@ -29,7 +30,7 @@ func (g *Gateway) mustNameVisibleModels(x *exchange, req *request) error {
 		return nil
 	}
 
-	for _, name := range req.modelsRead() {
+	for _, name := range g.modelsRead(x.ctx, req) {
 		if name == "" || g.isVisible(x.ctx, name) {
 			continue
 		}
@@ -43,25 +44,24 @@ func (g *Gateway) mustNameVisibleModels(x *exchange, req *request) error {
 		}
 	}
 
-	// Ollama pulls a base that it lacks, so any name will do that it cannot take for a hidden replica.
-	base := req.base()
-	v := g.deps.View()
-	key, _ := v.Lookup(base)
-	mayBeHiddenHere := g.viewOf(x.ctx).Hides(v.SelfNode().Main(), key) || cluster.DigestName(base)
-	if mayBeHiddenHere && !g.isVisible(x.ctx, base) {
-		return notFoundForDevice(v, base)
-	}
 	return nil
 }
 
-// modelsRead returns the names in a request that must stand for an existing model, apart from a create's base.
-func (req *request) modelsRead() []string {
+// modelsRead returns the names in a request that must stand for an existing model.
+func (g *Gateway) modelsRead(ctx context.Context, req *request) []string {
 	switch req.route.path {
-	case dialect.PullRoute, dialect.CreateRoute:
+	case dialect.PullRoute:
 		return nil
 	case dialect.CopyRoute:
 		return []string{req.Model}
+	case dialect.CreateRoute:
+		// Ollama pulls a base that it lacks. That is safe only if it has no hidden replica for which it could take the name.
+		if !g.hidesOwnModel(ctx) {
+			return nil
+		}
+		return []string{req.base()}
 	}
+
 	// Engines differ in which of several names they use.
 	return append([]string{req.Model}, req.fields.Names...)
 }
@@ -102,8 +102,8 @@ func (g *Gateway) learnOwnModels(ctx context.Context) error {
 
 // notFoundForDevice is Ollama's error, with advice that does not tell whether another machine has the model.
 func notFoundForDevice(v *cluster.View, name string) error {
-	message := fmt.Sprintf("model '%s' not found: if another machine than %s has it, ask that machine's owner for an API key, or to run `%s` there",
-		excerpt(name), v.NameOrID(v.Self), cluster.ShareCommand)
+	message := fmt.Sprintf("model '%s' not found: pull it on %s, or, if it is another machine's own model, "+
+		"ask that machine's owner for an API key, or to run `%s` there", excerpt(name), v.NameOrID(v.Self), cluster.ShareCommand)
 	return &refusal{status: http.StatusNotFound, message: message, fromAPI: true}
 }
 
@@ -128,6 +128,14 @@ func (g *Gateway) mustSpareClustersModel(x *exchange, req *request) error {
 // reachesHiddenReplica reports whether a call of a device is for a model that this engine must not serve to it.
 func (g *Gateway) reachesHiddenReplica(ctx context.Context, to cluster.Target, r *cluster.Request) bool {
 	return r != nil && r.Model != "" && g.viewOf(ctx).Hides(to, r.Key())
+}
+
+// limitKeepAlive keeps a device from pinning a model in the memory of a machine that does not share its models.
+func (g *Gateway) limitKeepAlive(to cluster.Target, c *local.Call) {
+	v := g.deps.View()
+	if cluster.CallerOf(c.HTTP.Context()).IsDevice && !v.SharesWith(to.Node.ID, v.Self) {
+		c.DropLongKeepAlive()
+	}
 }
 
 // hidesOwnModel reports whether this machine's Ollama has a replica that is hidden from the caller.

@@ -76,9 +76,14 @@ func isLiveResponse(resp *http.Response) bool {
 // forwardModel serves a request whose path names a model. Engines other than Ollama often have no route for a single model, and Ollama's
 // takes no name with a slash. In these cases the gateway responds from the list of models.
 func (g *Gateway) forwardModel(x *exchange) {
+	// A device's request for an unknown model reaches no engine, so the node must know of one that was just created.
+	name := strings.TrimPrefix(x.r.URL.Path, "/v1/models/")
+	if g.viewOf(x.ctx).HidesAny() && !g.isVisible(x.ctx, name) {
+		g.recheck(x.ctx, g.deps.View().SelfNode().Main())
+	}
+
 	// A name may begin with a slash, which is lost because a double slash in a path is redirected to a single one.
 	v := g.viewOf(x.ctx)
-	name := strings.TrimPrefix(x.r.URL.Path, "/v1/models/")
 	if len(v.Holders(name)) == 0 && len(v.Holders("/"+name)) > 0 {
 		name = "/" + name
 	}

@@ -170,6 +170,9 @@ func (m *Models) MarkOwnership(model *cluster.Model) {
 	}
 }
 
+// CopiedFrom returns the value of cluster.Model.CopiedFrom for a model of the local Ollama.
+func (m *Models) CopiedFrom(model cluster.Model) cluster.NodeID { return m.owners.CopiedFrom(model) }
+
 // Disown makes all models originals, as they were before this node joined the cluster.
 func (m *Models) Disown() error {
 	m.mu.Lock()

@@ -68,6 +68,12 @@ func (h openHouse) device(method, path, body string, header ...string) clusterte
 	return clustertest.Response{Status: response.StatusCode, Header: response.Header, Body: string(text)}
 }
 
+// openOllama makes the Ollama of a seem to listen on the network, and waits until its node has noticed.
+func (h openHouse) openOllama() (closeAgain func()) {
+	defer time.Sleep(3 * time.Minute)
+	return h.cluster.Serve(h.a.Host, net.JoinHostPort(h.a.Host.IP().String(), "11434"), http.NotFoundHandler())
+}
+
 func promptOf(model string) string { return `{"model":"` + model + `","prompt":"Hi","stream":false}` }
 
 func (h openHouse) asOwner(n *clustertest.Node, method, path, body string) clustertest.Response {
@@ -91,7 +97,7 @@ func (h openHouse) wantDiaryHidden() {
 		}
 	}
 
-	for _, name := range []string{"diary", "Diary:latest", "diary:local", "registry.ollama.ai/library/diary", h.diary[:12], "private"} {
+	for _, name := range []string{"diary", "Diary:latest", "diary:local", "registry.ollama.ai/library/diary", "http:///library/diary", h.diary[:12], "private"} {
 		model := `{"model":"` + name + `"`
 		for _, tc := range []struct{ method, path, body string }{
 			{"POST", "/api/show", model + `}`},
@@ -125,7 +131,6 @@ func (h openHouse) wantDiaryHidden() {
 	}
 	expect(h.T, 200, h.device("POST", "/api/generate", promptOf("story")))
 }
-
 
 func TestADeviceGetsNothingOfAnotherMachine(t *testing.T) {
 	withOpenPort(t, func(h openHouse) {
@@ -242,9 +247,7 @@ func TestACreatedModelGoesToAnOpenMachineOnlyIfItsOwnerAgrees(t *testing.T) {
 		t.Run(warning, func(t *testing.T) {
 			withOpenPort(t, func(h openHouse) {
 				if h.a.Config.API.OllamaListen == "" {
-					outside, _ := url.Parse(h.a.URLFromOutside())
-					defer h.cluster.Serve(h.a.Host, net.JoinHostPort(outside.Hostname(), "11434"), http.NotFoundHandler())()
-					time.Sleep(3 * time.Minute)
+					defer h.openOllama()()
 				}
 				offer := expect(h.T, 200, h.b.Ask("GET", "/api/v1/failover", "")).Body
 				if got := gjson.Get(offer, "warnings").Array(); len(got) != 1 || !strings.Contains(got[0].Str, warning) {
@@ -262,4 +265,78 @@ func TestACreatedModelGoesToAnOpenMachineOnlyIfItsOwnerAgrees(t *testing.T) {
 			}, option)
 		})
 	}
+}
+
+func TestAMachineThatOpensLaterLosesTheCopiesThatNobodyHasAskedFor(t *testing.T) {
+	withOpenPort(t, func(h openHouse) {
+		expect(h.T, 200, h.onPort(h.b, "POST", "/api/create", `{"model":"notes","from":"diary","system":"mine","stream":false}`))
+		h.cluster.Await("the model has a copy", func() bool { return digestOn(h.a, "notes") != "" })
+		h.acceptFailover()
+
+		defer h.openOllama()()
+		time.Sleep(time.Hour)
+		if digestOn(h.a, "notes") != "" || digestOn(h.b, "notes") == "" || digestOn(h.a, "diary") == "" {
+			h.Errorf("got notes %q on a and %q on b, and diary %q on a, want only the original and the agreed copy",
+				digestOn(h.a, "notes"), digestOn(h.b, "notes"), digestOn(h.a, "diary"))
+		}
+	}, clustertest.Only("a", func(s *clustertest.Setup) { s.Config.API.OllamaListen = housePort }))
+}
+
+func TestACopyStaysHiddenFromDevicesWhenItBecomesAnOriginal(t *testing.T) {
+	for name, event := range map[string]func(openHouse){
+		"its source deletes it": func(h openHouse) {
+			expect(h.T, 200, h.onPort(h.a, "POST", "/api/generate", promptOf("diary")))
+			time.Sleep(idleNews)
+			expect(h.T, 200, h.onPort(h.b, "DELETE", "/api/delete", `{"model":"diary"}`))
+		},
+		"its source leaves":       func(h openHouse) { expect(h.T, 204, h.asOwner(h.b, "POST", "/api/v1/cluster/leave?force", "")) },
+		"the open machine leaves": func(h openHouse) { expect(h.T, 204, h.asOwner(h.a, "POST", "/api/v1/cluster/leave?force", "")) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withOpenPort(t, func(h openHouse) {
+				h.acceptFailover()
+				event(h)
+				expect(h.T, 404, h.device("POST", "/api/show", `{"model":"diary"}`))
+				time.Sleep(idleNews)
+				h.a.Restart()
+				time.Sleep(idleNews)
+				h.wantDiaryHidden()
+
+				// What the machine's own user makes of it is that user's.
+				expect(h.T, 200, h.onPort(h.a, "POST", "/api/create", `{"model":"diary","from":"diary","system":"mine","stream":false}`))
+				expect(h.T, 200, h.device("POST", "/api/generate", promptOf("diary")))
+			})
+		})
+	}
+}
+
+func TestADeviceGetsAPublicModelThatTheOpenMachineUses(t *testing.T) {
+	withOpenPort(t, func(h openHouse) {
+		expect(h.T, 200, h.onPort(h.b, "POST", "/api/pull", `{"model":"big","stream":false}`))
+		h.cluster.Await("the model has a copy", func() bool { return digestOn(h.a, "big") != "" })
+		time.Sleep(idleNews)
+		expect(h.T, 404, h.device("POST", "/api/generate", promptOf("big")))
+
+		expect(h.T, 200, h.onPort(h.a, "POST", "/api/generate", promptOf("big")))
+		time.Sleep(idleNews)
+		expect(h.T, 200, h.device("POST", "/api/generate", promptOf("big")))
+
+		// A model that was created a moment ago is found too.
+		if _, err := enginetest.WriteModel(h.a.Config.Engine.ModelsDir, "fresh", 64<<10, 6); err != nil {
+			h.Fatal(err)
+		}
+		expect(h.T, 200, h.device("GET", "/v1/models/fresh", ""))
+	})
+}
+
+func TestADevicePinsNoModelOnAnotherMachine(t *testing.T) {
+	withOpenPort(t, func(h openHouse) {
+		h.acceptFailover()
+		h.a.StopEngine()
+		expect(h.T, 200, h.device("POST", "/api/generate", `{"model":"story","prompt":"Hi","stream":false,"keep_alive":-1}`))
+		time.Sleep(time.Hour)
+		if loaded := h.b.Sees("b").Loaded; len(loaded) > 0 {
+			h.Errorf("after an hour, b has %s loaded, want nothing", loaded[0].Name)
+		}
+	})
 }

@@ -27,13 +27,18 @@ func (p *planner) shareRefusal(n *cluster.Node, size int64) string {
 	return "the copies would take more than a quarter of its " + cluster.FormatSize(space) + " of free disk space"
 }
 
-// openPortRefusal says why a model that somebody has created or imported must not go to a node unasked, or returns "". Devices reach the Ollama of an
-// open machine directly if the node has not taken its port over, or is down. A pulled model passes, because they could pull it there too.
+// openPortRefusal says why a node must neither get nor keep a copy of another machine's own model unasked, or returns "". Devices reach the
+// Ollama of an open machine directly if the node has not taken its port over, or is down. A public model passes, because they could pull it.
 func (p *planner) openPortRefusal(n *cluster.Node, desired cluster.Desired) string {
+	if n.OpenPort == cluster.PortClosed || desired.IsResolved() {
+		return ""
+	}
+
 	v := p.in.View
 	source := v.Source(desired)
-	isPrivate := !desired.IsResolved() && source != "" && !v.SharesWith(source, n.ID)
-	if !isPrivate || n.OpenPort == cluster.PortClosed {
+	held, isHeld := n.Model(cluster.CanonicalModel(desired.Name))
+	hasOriginal := isHeld && !held.Placed
+	if source == "" || hasOriginal || v.SharesWith(source, n.ID) {
 		return ""
 	}
 	return "its Ollama's port is open to the network, and " + v.NameOrID(source) + " does not share its models"
@@ -60,8 +65,8 @@ func managedBytes(n *cluster.Node) (total int64) {
 	return total
 }
 
-// spareDisks refuses the nodes that get the model only on request, unless a user has given the number of replicas. The best node is exempt: it has the
-// model, or gets its first replica.
+// spareDisks refuses the nodes that get the model only on request, unless a user has given the number of replicas. The best node is
+// exempt: it has the model, or gets its first replica.
 func spareDisks(all []*candidate, desired cluster.Desired) {
 	isCounted := desired.Counted || desired.Replicas == cluster.EveryNode || desired.Replicas > defaultReplicas
 	eligible := eligibleAmong(all)
