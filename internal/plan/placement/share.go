@@ -27,23 +27,6 @@ func (p *planner) shareRefusal(n *cluster.Node, size int64) string {
 	return "the copies would take more than a quarter of its " + cluster.FormatSize(space) + " of free disk space"
 }
 
-// openPortRefusal says why a node must neither get nor keep a copy of another machine's own model unasked, or returns "". Devices reach the
-// Ollama of an open machine directly if the node has not taken its port over, or is down. A public model passes, because they could pull it.
-func (p *planner) openPortRefusal(n *cluster.Node, desired cluster.Desired) string {
-	if n.OpenPort == cluster.PortClosed || desired.IsResolved() {
-		return ""
-	}
-
-	v := p.in.View
-	source := v.Source(desired)
-	held, isHeld := n.Model(cluster.CanonicalModel(desired.Name))
-	hasOriginal := isHeld && !held.Placed
-	if source == "" || hasOriginal || v.SharesWith(source, n.ID) {
-		return ""
-	}
-	return "its Ollama's port is open to the network, and " + v.NameOrID(source) + " does not share its models"
-}
-
 // managedBytes returns the disk space of a node's managed replicas. Weights count once, and not at all if an original has them too.
 func managedBytes(n *cluster.Node) (total int64) {
 	counted := map[string]bool{}
@@ -68,9 +51,8 @@ func managedBytes(n *cluster.Node) (total int64) {
 // spareDisks refuses the nodes that get the model only on request, unless a user has given the number of replicas. The best node is
 // exempt: it has the model, or gets its first replica.
 func spareDisks(all []*candidate, desired cluster.Desired) {
-	isCounted := desired.Counted || desired.Replicas == cluster.EveryNode || desired.Replicas > defaultReplicas
 	eligible := eligibleAmong(all)
-	if isCounted || len(eligible) == 0 {
+	if isCounted(desired) || len(eligible) == 0 {
 		return
 	}
 
@@ -81,6 +63,11 @@ func spareDisks(all []*candidate, desired cluster.Desired) {
 			c.refusal = c.onRequest
 		}
 	}
+}
+
+// isCounted reports whether a user has given the number of a model's replicas.
+func isCounted(desired cluster.Desired) bool {
+	return desired.Counted || desired.Replicas == cluster.EveryNode || desired.Replicas > defaultReplicas
 }
 
 // canHoldOnRequest reports whether the node would get the model if a user asked for that.
