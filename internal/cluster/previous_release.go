@@ -33,6 +33,9 @@ func (c Command) namesAccounts() bool {
 	return c.CreateKey != nil && c.CreateKey.Key.Account != ""
 }
 
+// keptSettingsFormat is the first StateFormat with Found.Settings.
+const keptSettingsFormat = 14
+
 // expiryFormat is the first StateFormat with Key.KeyExpiresAt and ChangeRights.ExpiresAt.
 const expiryFormat = 14
 

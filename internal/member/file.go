@@ -45,6 +45,8 @@ type membership struct {
 	// cluster is in use.
 	HasLeft bool   `json:"has_left,omitempty"`
 	Left    string `json:"left,omitempty"`
+	// Settings are those that a node takes from its former cluster to its own, until it has founded that.
+	Settings cluster.Settings `json:"settings,omitempty"`
 	// Name is set while a rename overrides the configured name. It stays when the node changes to another cluster.
 	Name *givenName `json:"name,omitempty"`
 	// Home is where the node ran last. If it runs elsewhere now, the data directory may be a copy.

@@ -17,6 +17,7 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 		m.noteRemoval(bar.Why)
 		return
 	}
+	m.settings.Store(new(state.Settings.For(m.id)))
 	m.auditJoins(state)
 	m.noteUse(state)
 

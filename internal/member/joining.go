@@ -206,13 +206,18 @@ func (m *Member) foundCluster(ctx context.Context) error {
 
 	c := m.consensus.Load()
 	if !c.State().Founded() {
-		if err := c.Found(ctx, cluster.NewFound(time.Now(), m.id, m.WantedName(), m.Addrs())); err != nil {
+		found := cluster.NewFound(time.Now(), m.id, m.WantedName(), m.Addrs())
+		found.Found.Settings = m.file.read().Settings
+		if err := c.Found(ctx, found); err != nil {
 			return fmt.Errorf("create a cluster: %w", err)
 		}
 	}
 
 	m.log.Info("created a single-node cluster; run `ollamamax token create` to add more nodes", "cluster", c.State().ClusterID)
-	return m.file.change(func(k *membership) { k.ClusterID = c.State().ClusterID })
+	return m.file.change(func(k *membership) {
+		k.ClusterID = c.State().ClusterID
+		k.Settings = nil
+	})
 }
 
 // writeMembership makes this node a member of another cluster. Its models stay, and count as added by a user.

@@ -17,7 +17,7 @@ import (
 //
 //  1. It records the removal. From then on its State is empty, so no API key or session of the old cluster is valid.
 //  2. Once the old cluster no longer needs its vote, it sets the old State aside.
-//  3. It founds a new cluster.
+//  3. It founds a new cluster, with the settings that it had.
 
 // leftByItself is the reason for the removal of a node that has asked for it.
 const leftByItself = "left by itself"
@@ -130,12 +130,17 @@ func (m *Member) foundOwnCluster(ctx context.Context) error {
 		m.log.Warn("cannot close the cluster state", "err", err)
 	}
 
-	if old := m.file.read(); old.Removed != "" {
+	if m.file.read().Removed != "" {
+		// This also saves the removal, which a full disk may have prevented. Without its State, the node must not start as a member.
+		if err := m.keepSettings(); err != nil {
+			return err
+		}
 		if err := m.giveUpState(); err != nil {
 			return fmt.Errorf("set the state of the former cluster aside: %w", err)
 		}
 		// The token stays known, because a start script that still has it must not undo the removal.
-		if err := m.writeMembership(&membership{Token: old.Token, HasLeft: true, Left: old.Removed}); err != nil {
+		old := m.file.read()
+		if err := m.writeMembership(&membership{Token: old.Token, HasLeft: true, Left: old.Removed, Settings: old.Settings}); err != nil {
 			return err
 		}
 	}
@@ -145,6 +150,19 @@ func (m *Member) foundOwnCluster(ctx context.Context) error {
 
 	m.isRemoved.Store(false)
 	return nil
+}
+
+// keepSettings saves the former cluster's settings that applied to this node, because its own clients rely on them, such as on an alias.
+// The webhook is that cluster's secret.
+func (m *Member) keepSettings() error {
+	// A State that has the removal has lost the values for this node alone. One that cannot be read must not keep the node from leaving.
+	var settings cluster.Settings
+	if last := m.settings.Load(); last != nil {
+		settings = *last
+	} else if state, err := consensus.ReadState(m.raftDir()); err == nil {
+		settings = state.Settings.For(m.id)
+	}
+	return m.file.change(func(k *membership) { k.Settings = k.Settings.With(settings...).Without(cluster.Setting.Secret) })
 }
 
 // giveUpState sets the Raft folder aside. If the node has heard of a recovery, it has done that already, and the folder is empty: it must

@@ -97,17 +97,18 @@ type Member struct {
 	seenKeys  seenKeys // after Open, only keepRevoked uses it
 	expected  sync.Map // the api.AuditEntry of each newcomer that is being admitted, by its id
 
-	refused      chan cluster.NodeID // members that do not know this node
-	moves        chan moveRequest    // requests to join another cluster
-	branches     chan struct{}       // has a value when this node's State has diverged from the cluster's
-	removals     chan struct{}       // has a value when this node is to found its own cluster
-	isRemoved    atomic.Bool         // it is no longer in one cluster, and has yet to found its own: see leaving.go
-	ownRemovals  atomic.Int32        // the running commands that remove this node
-	admitting    sync.RWMutex        // read-locked while a newcomer is admitted, locked while this node changes to another cluster
-	naming       sync.Mutex          // held while this node proposes a name for itself
-	announced    atomic.Bool         // this node's addresses are committed, or being announced
-	withoutState atomic.Bool         // it started as a member, but with an empty State: see lost_state.go
-	handlers     sync.WaitGroup      // short work that must end before Run returns
+	refused      chan cluster.NodeID              // members that do not know this node
+	moves        chan moveRequest                 // requests to join another cluster
+	branches     chan struct{}                    // has a value when this node's State has diverged from the cluster's
+	removals     chan struct{}                    // has a value when this node is to found its own cluster
+	isRemoved    atomic.Bool                      // it is no longer in one cluster, and has yet to found its own: see leaving.go
+	settings     atomic.Pointer[cluster.Settings] // those that applied to this node when it last was a member
+	ownRemovals  atomic.Int32                     // the running commands that remove this node
+	admitting    sync.RWMutex                     // read-locked while a newcomer is admitted, locked while this node changes to another cluster
+	naming       sync.Mutex                       // held while this node proposes a name for itself
+	announced    atomic.Bool                      // this node's addresses are committed, or being announced
+	withoutState atomic.Bool                      // it started as a member, but with an empty State: see lost_state.go
+	handlers     sync.WaitGroup                   // short work that must end before Run returns
 }
 
 // Open reads the membership of a data directory. It refuses a copy of a node that is running. A removed node that has a new token joins
@@ -190,7 +191,7 @@ func (m *Member) Run(ctx context.Context) error {
 
 	group, ctx := errgroup.WithContext(ctx)
 	group.Go(func() error { return m.runConsensus(ctx) })
-	for _, run := range []func(context.Context){m.admission.Run, m.keepReachingAll, m.keepSaving, m.keepCallingRemoved} {
+	for _, run := range []func(context.Context){m.admission.Run, m.keepReachingAll, m.keepSaving} {
 		group.Go(func() error {
 			run(ctx)
 			return nil

@@ -7,7 +7,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // A node that is alone keeps its port for other nodes closed, and so is not announced by mDNS either. Once it is open, the port stays
@@ -18,8 +17,12 @@ func expectsPeers(state *cluster.State, now time.Time) bool {
 	admitsNode := func(t cluster.Token) bool { return state.CheckToken(t.ID, t.Hash, now) == nil }
 	hasLiveToken := slices.ContainsFunc(slices.Collect(maps.Values(state.Tokens)), admitsNode)
 
+	// A node that was off at its removal accepts the cluster's keys until it connects to a member, and is refused.
+	mayNotKnow := func(bar cluster.Bar) bool { return bar.Why != leftByItself }
+	hasRemovedNode := slices.ContainsFunc(slices.Collect(maps.Values(state.Barred)), mayNotKnow)
+
 	// A member without a State has no members in it, and waits for one of them to send it.
-	return len(state.Members) != 1 || hasLiveToken
+	return len(state.Members) != 1 || hasLiveToken || hasRemovedNode
 }
 
 // openPortIfExpected opens the port if this node's State calls for it.
@@ -45,32 +48,4 @@ func (m *Member) openPort(ctx context.Context) error {
 		return err
 	}
 	return m.announceOnce(ctx, m.Addrs())
-}
-
-const (
-	// callRemovedEvery is the pause between two attempts to reach a removed node.
-	callRemovedEvery = time.Minute
-	// callRemovedFor is how long after its removal a node is called.
-	callRemovedFor = 30 * 24 * time.Hour
-)
-
-// keepCallingRemoved connects to the nodes that an operator has removed while the port is closed, until ctx ends. A node that was off at
-// the time learns of its removal only when a member refuses it, which it can do over this connection. Until then it accepts the cluster's keys.
-func (m *Member) keepCallingRemoved(ctx context.Context) {
-	reached := map[cluster.NodeID]bool{}
-	for !m.host.IsPortOpen() {
-		isAnyLeft := false
-		for id, bar := range m.State().Barred {
-			if reached[id] || bar.Why == leftByItself || time.Since(bar.At) > callRemovedFor {
-				continue
-			}
-			connected, _ := m.host.Connect(ctx, m.file.read().Addrs[id])
-			reached[id] = len(connected) > 0
-			isAnyLeft = true
-		}
-
-		if !isAnyLeft || !periodic.Sleep(ctx, callRemovedEvery) {
-			return
-		}
-	}
 }

@@ -22,7 +22,7 @@ func (m *Models) Preview(ctx context.Context, text string) (cluster.Model, error
 	}
 
 	if desired, isDesired := m.deps.State().DesiredModel(key); isDesired && !desired.IsResolved() {
-		return cluster.Model{}, cluster.Explained(cluster.ErrUnknownModel, "no node's Ollama has "+text)
+		return cluster.Model{}, cluster.Explained(cluster.ErrUnknownModel, "no node has "+text+" any more: if a registry has it, pull it again")
 	}
 
 	name, err := manifest.ParseName(text)

@@ -72,8 +72,7 @@ func TestANodeThatIsNoLongerAMemberBecomesAClusterOfOne(t *testing.T) {
 			a.Restart()
 			time.Sleep(5 * time.Minute)
 			b.Start()
-			awaitOwnCluster(c, b, 2*time.Minute)
-			wantPeerPort(t, a, false)
+			awaitOwnCluster(c, b, 10*time.Second)
 		},
 		"an earlier release has recorded its removal": func(t *testing.T, _ *clustertest.Cluster, a, b *clustertest.Node) {
 			b.Stop()
@@ -98,9 +97,18 @@ func TestANodeThatIsNoLongerAMemberBecomesAClusterOfOne(t *testing.T) {
 				}
 				wantStatusFromLAN(t, c, b, session.Token, 200)
 
+				expect(t, 200, a.Ask("PATCH", "/api/v1/cluster/config", `{"name":"schedule.aliases.gpt-4o","value":"m"}`))
+				expect(t, 200, a.Ask("PATCH", "/api/v1/cluster/config", `{"name":"fault.webhook","value":"http://hook.test"}`))
+				expect(t, 200, a.Ask("PATCH", "/api/v1/cluster/config", `{"node":"b","name":"node.labels.room","value":"attic"}`))
+
 				takeOut(t, c, a, b)
 				checkClusterOfOne(t, c, b, oldKey, session.Token)
 				wantStatusFromLAN(t, c, a, oldKey, 200)
+
+				expect(t, 200, b.Ask("POST", "/api/generate", `{"model":"gpt-4o","prompt":"x"}`, "Authorization", "Bearer "+b.Secret()))
+				if got := b.State().Settings; len(got) != 2 || b.Sees("b").Labels["room"] != "attic" {
+					t.Errorf("got the settings %v, want the alias and the node's label, and not the webhook", got)
+				}
 			})
 		})
 	}
