@@ -116,6 +116,9 @@ func TestAnOperatorsPrivateModelEndsUpOnlyWhereItIsDesired(t *testing.T) {
 		if own, here := all[0].localModel("m:latest"); here && !all[0].Placed(own) {
 			t.Error("the cluster may not remove the copy that only passed through")
 		}
+		if desired, _ := all[0].deps.State().DesiredModel("m"); desired.IsResolved() {
+			t.Error("a model that needs a login counts as public")
+		}
 	})
 }
 

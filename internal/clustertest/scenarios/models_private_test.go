@@ -165,3 +165,17 @@ func TestAPulledModelReplicatesAndHealsFromTheRegistry(t *testing.T) {
 		})
 	}
 }
+
+func TestAListedModelIsPulledOnceItsImportedReplicasAreGone(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		w := startWatchedRegistry(t, c, "library")
+		expect(t, 200, w.pc.Ask("PUT", "/api/v1/models/library/placement", `{"replicas":1}`))
+		expect(t, 204, w.laptop.Ask("DELETE", "/api/v1/nodes/"+w.pc.Name+"?force", ""))
+		time.Sleep(10 * time.Minute)
+		w.wantSilenceAbout("library")
+
+		w.laptop.Config.Models.Pull = []string{"library"}
+		w.laptop.Restart()
+		w.awaitReplica("library")
+	})
+}
