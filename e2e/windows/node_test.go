@@ -137,10 +137,12 @@ func (c *twoNodes) repair(t *testing.T) {
 	corrupted[len(corrupted)/2] ^= 0xff
 	writeFile(t, c.pc.path(blobPath(intact)), corrupted)
 
-	eventually(t, "the weights are intact again", func() bool {
-		content, _ := os.ReadFile(c.pc.path(blobPath(intact)))
-		return bytes.Equal(content, intact)
-	})
+	// The PC has pulled the model, so it has the original, which is repaired only on request.
+	eventually(t, "the node reports the change", func() bool { return strings.Contains(c.pc.get(nodeURL+"/api/v1/faults").body, "original_changed") })
+	c.pc.ollamamax(t, "repair", "pulled").succeeded(t)
+	if !bytes.Equal(readFile(t, c.pc.path(blobPath(intact))), intact) {
+		t.Error("the weights are still corrupted")
+	}
 	c.pc.awaitReplicas(t, "pulled", pcName, "nas")
 }
 

@@ -57,6 +57,7 @@ func TestOllamaRmSucceedsDuringARepair(t *testing.T) {
 		pc.awaitReplicas(t, model, pcName, "nas")
 
 		pc.write(t, blobPath([]byte(model)), strings.ToUpper(model))
+		pc.background(t, downloaded, "repair", model)
 		r.freezeWhile(t, "copying the weights", func(files []string) bool { return slices.Contains(files, weights) && hasCopyOpen(files, weights) })
 	})
 }
