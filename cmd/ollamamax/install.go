@@ -319,9 +319,10 @@ func (in *installation) finish(ctx context.Context) (err error) {
 		fmt.Fprintln(out, note)
 	}
 
-	consent := in.joinConsent()
-	if err := offerSharing(ctx, c, consent.ask); err != nil {
-		return err
+	if len(status.Nodes) > 1 {
+		if err := offerSharing(ctx, c, in.joinConsent().ask); err != nil {
+			return err
+		}
 	}
 
 	// A cluster that this node has joined has its users already, so only a node without a token offers an invitation.

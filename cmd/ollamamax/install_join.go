@@ -83,7 +83,7 @@ type joinConsent struct {
 	backupFolder string // gets a backup if nobody can be asked
 }
 
-// joinConsent returns the consent of this run. An upgrade asks no other question than this one.
+// joinConsent returns the consent of this run. Its questions are the only ones that an upgrade may ask.
 func (in *installation) joinConsent() joinConsent {
 	ask := &in.ask
 	if !in.isFirst {
