@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strings"
 	"text/tabwriter"
 	"time"
 
@@ -47,7 +48,7 @@ func historyCommand() *cobra.Command {
 		"until":  "end at this `TIME` (default: now)",
 		"user":   "only requests of this `USER`, or from this address without an API key",
 		"model":  "only requests for this `MODEL`",
-		"node":   "only requests that this `NODE` served",
+		"node":   "only requests that this `NODE` has worked on",
 		"result": "only this `RESULT`: done, cancelled, rejected, limited, unavailable, failed, or error for the last four",
 		"by":     "show totals for each `GROUP`: user, model or node",
 		"limit":  "list the newest `N` requests (default 50)",
@@ -78,15 +79,9 @@ func msText(n int64) string { return durationText(time.Duration(n) * time.Millis
 func printHistoryEntries(w *tabwriter.Writer, h api.History) {
 	fmt.Fprintln(w, "STARTED\tUSER\tMODEL\tNODE\tRESULT\tTOKENS IN\tOUT\tCONTEXT\tQUEUED\tLOAD\tPROMPT\tGENERATE\tTOTAL")
 	for _, e := range slices.Backward(h.Entries) {
-		result := e.Result
-		if e.Pauses > 0 {
-			result += ", paused"
-		}
-		if saved := e.Gains.SavedTokens; saved > 0 {
-			result += fmt.Sprintf(", saved %d tokens", saved)
-		}
+		nodes := cmp.Or(strings.Join(e.Nodes(), ","), "-")
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n",
-			e.At.Local().Format(time.Stamp), cmp.Or(e.User, e.Client), cmp.Or(e.Model, "-"), cmp.Or(e.Node, "-"), result,
+			e.At.Local().Format(time.Stamp), cmp.Or(e.User, e.Client), cmp.Or(e.Model, "-"), nodes, resultText(&e),
 			e.PromptTokens, e.OutputTokens, contextText(int(e.Context), 0),
 			msText(e.QueueMS), msText(e.LoadMS), msText(e.PromptMS), msText(e.GenerateMS), msText(e.TotalMS))
 	}
@@ -94,6 +89,24 @@ func printHistoryEntries(w *tabwriter.Writer, h api.History) {
 	if h.Total > int64(len(h.Entries)) {
 		fmt.Fprintf(w, "\nThe newest %d of %d requests; --limit lists more, and --by user sums them all\n", len(h.Entries), h.Total)
 	}
+}
+
+// resultText says how a request has ended, and what has happened on its way.
+func resultText(e *api.HistoryEntry) string {
+	result := e.Result
+	if e.Resumes > 0 {
+		result += ", resumed"
+	}
+	if e.FailedNode != "" {
+		result += " (" + e.FailedNode + " failed)"
+	}
+	if e.Pauses > 0 {
+		result += ", paused"
+	}
+	if saved := e.Gains.SavedTokens; saved > 0 {
+		result += fmt.Sprintf(", saved %d tokens", saved)
+	}
+	return result
 }
 
 // printHistoryTotals prints a row for each group of --by, beginning with the group that has used the most tokens.

@@ -33,13 +33,24 @@ const (
 	nearTie    = 0.02 // between two logprobs
 )
 
+// seeds returns the seeds that the flags name. A run from the first seed also plays two in which a prefix displaces a useful checkpoint.
+func seeds() (all []int) {
+	for i := range *seedCount {
+		all = append(all, *firstSeed+i)
+	}
+	if *firstSeed == 1 && *seedCount > 1 {
+		all = append(all, 112001, 1135039)
+	}
+	return all
+}
+
 func TestSequencesCostNoMoreThanWithOllamaAlone(t *testing.T) {
 	testenv.Long(t)
 	needPrograms(t)
 	var results report
 	t.Cleanup(func() { fmt.Print(results.String()) })
 
-	for seed := *firstSeed; seed < *firstSeed+*seedCount; seed++ {
+	for _, seed := range seeds() {
 		t.Run(strconv.Itoa(seed), func(t *testing.T) {
 			t.Parallel()
 			s := &sequence{setup: drawSetup(seed)}
@@ -350,7 +361,7 @@ func (r *report) String() string {
 
 	slices.Sort(r.failed)
 	fmt.Fprintf(&text, "%d of %d greedy texts parted at a near tie.\n", nearTies, requests)
-	fmt.Fprintf(&text, "%d of %d seeds were played to their end, and %d broke a rule: %v\n", len(r.sequences), *seedCount, len(r.failed), r.failed)
+	fmt.Fprintf(&text, "%d of %d seeds were played to their end, and %d broke a rule: %v\n", len(r.sequences), len(seeds()), len(r.failed), r.failed)
 	return text.String()
 }
 

@@ -20,7 +20,7 @@ type HistoryEntry struct {
 	User         string    `json:"user"`   // "" if the request needed no key
 	Client       string    `json:"client"` // the client's address, or the node's name for a client on its machine
 	Model        string    `json:"model"`
-	Node         string    `json:"node"` // "" if no node got the request
+	Node         string    `json:"node"` // the last one that got the request, or ""
 	Result       string    `json:"result"`
 	Status       int64     `json:"status"`
 	PromptTokens int64     `json:"prompt_tokens"`
@@ -46,8 +46,30 @@ type HistoryEntry struct {
 	CPUPercent int64  `json:"cpu_percent,omitempty"`
 	TimedBy    string `json:"timed_by,omitempty"` // TimedByEngine or ""
 
+	// Work is set if more than one attempt has worked on the request, as after a failover or for a batch of embeddings.
+	Work []NodeWork `json:"work,omitempty"`
+
 	// Gains has a 1 for each gain of this request, and the tokens that it has saved.
 	Gains Gains `json:"gains,omitzero"`
+}
+
+// NodeWork is one node's part of a request. Its tokens include those that it has generated again after a failover.
+type NodeWork struct {
+	Node         string `json:"node"`
+	PromptTokens int64  `json:"prompt_tokens,omitempty"` // only of a batch
+	OutputTokens int64  `json:"output_tokens,omitempty"`
+	GenerateMS   int64  `json:"generate_ms,omitempty"`
+}
+
+// Nodes returns the names of all nodes that have worked on the request. The last one is Node.
+func (e *HistoryEntry) Nodes() []string {
+	var names []string
+	for _, part := range e.Work {
+		if part.Node != e.Node {
+			names = append(names, part.Node)
+		}
+	}
+	return append(names, e.Node)
 }
 
 // TimedByEngine says that the engine has reported the times of the prompt and of the generation. Otherwise they were measured from
@@ -64,9 +86,12 @@ type Timings struct {
 	GenerateMS   int64  `json:"generate_ms,omitempty"`
 	TimedBy      string `json:"timed_by,omitempty"`
 	SavedTokens  int64  `json:"saved_tokens,omitempty"` // as in Gains
+
+	Work []NodeWork `json:"work,omitempty"`
 }
 
 // HistoryPoint has the sums over the requests that arrived in one interval and belong to one group. The query's ?by chooses the grouping.
+// By node, a request counts for the node that has finished it, and its tokens for the nodes that have done the work.
 type HistoryPoint struct {
 	At           time.Time `json:"at"`
 	Group        string    `json:"group"`

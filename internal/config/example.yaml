@@ -231,12 +231,12 @@ engines: []
 
 gateway:
 
-  # max_body_bytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 128 MiB. Takes effect at once.
-  max_body_bytes: 134217728
+  # max_body_bytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 1 GiB. Takes effect at once.
+  max_body_bytes: 1073741824
 
-  # body_budget_bytes limits the memory of all request bodies together, not counting the first 64 KiB of each. Queued
-  # requests may use as much again, and at least 256 MiB, for that part, their headers and their connections. Above either
-  # limit, requests are rejected with 503. Default 1 GiB.
+  # body_budget_bytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
+  # fifth of the machine's or the container's RAM. Queued requests may use as much again, and at least 256 MiB, for that part, their
+  # headers and their connections. Above either limit, requests are rejected with 503. Default 1 GiB.
   body_budget_bytes: 1073741824
 
   # timeouts protect against clients that are slow or gone.

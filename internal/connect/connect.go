@@ -70,7 +70,6 @@ func (c *Connection) Serve(ctx context.Context, listener net.Listener) error {
 		Handler:           handler,
 		ReadHeaderTimeout: timeouts.Header,
 		IdleTimeout:       timeouts.Idle,
-		MaxHeaderBytes:    64 << 10,
 		ErrorLog:          slog.NewLogLogger(c.cfg.Log.Handler(), slog.LevelWarn),
 	}
 

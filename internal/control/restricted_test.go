@@ -31,7 +31,7 @@ var harmless = strings.Fields(`
 	Node.ID Node.Name Node.Version Node.APIAddr Node.Labels Node.P2PAddrs Node.Role Node.Condition Node.State Node.Why Node.Cause Machine.GPUs
 	Request.Engine Candidate.Engine Engine.Name Replica.Engine Engine.Kind Engine.Product Engine.Version Engine.Condition Engine.Cause Lends.Version Model.Digest Model.Weights Loaded.Digest Loaded.Fit
 	HistoryEntry.EntryNode HistoryEntry.Engine HistoryEntry.Why HistoryEntry.FailedNode HistoryEntry.TimedBy Request.Result Timings.TimedBy
-	Request.FailedNode Node.APIFingerprint Node.VPNAddrs RestoredPrompt.From
+	NodeWork.Node Request.FailedNode Node.APIFingerprint Node.VPNAddrs RestoredPrompt.From
 	Request.ID Request.Path Request.Caller Request.EntryNode Request.State Request.Node Request.Why Request.Priority Request.Broke Request.Fallback
 	Transfer.ID Transfer.Node Transfer.Digest Transfer.State Transfer.ETA TransferSource.Node LeftOut.Node NodeFit.Node
 	Incident.Class Incident.Severity Affected.ID Affected.Name Usage.Day Usage.User Usage.Key Usage.Client Link.From Link.To Link.Path Link.Relay

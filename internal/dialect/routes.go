@@ -20,6 +20,8 @@ const (
 	TranscriptionsRoute = "/v1/audio/transcriptions"
 	SpeechRoute         = "/v1/audio/speech"
 	OllamaRerankRoute   = "/api/rerank" // as it was proposed for Ollama
+	TextsRerankRoute    = "/rerank"     // as Text Embeddings Inference has it
+	RerankerInfoRoute   = "/info"       // the same server's description of its one model
 
 	VersionRoute = "/api/version"
 	PsRoute      = "/api/ps"
@@ -117,7 +119,7 @@ var routes = []Route{
 	{"/v1/images/edits", Infers, AlwaysProbed, Multipart},
 	{"/v1/rerank", Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
 	{"/v2/rerank", Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
-	{"/rerank", Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
+	{TextsRerankRoute, Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
 	{OllamaRerankRoute, Infers, AlwaysProbed, Reranking | Exact | KeepAlive},
 	{"/v1/score", Infers, AlwaysProbed, Exact},
 	{"/score", Infers, AlwaysProbed, Exact},
@@ -143,6 +145,7 @@ var routes = []Route{
 	{VersionRoute, Reads, NeverProbed, 0},
 	{"/api/tags", Reads, NeverProbed, ReadsManifests},
 	{PsRoute, Reads, NeverProbed, 0},
+	{RerankerInfoRoute, Reads, NeverProbed, 0},
 	{ModelsRoute, Reads, NeverProbed, ReadsManifests},
 	{ModelRoute, Reads, NeverProbed, ReadsManifests},
 	{"/v1/models/{owner}/{model...}", Reads, NeverProbed, ReadsManifests},

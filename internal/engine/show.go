@@ -33,6 +33,7 @@ type showDetails struct {
 	ownBatch   int                // the Modelfile's num_batch
 	ownLayers  bool               // the Modelfile sets num_gpu
 	ownOptions uint64             // checksum of the Modelfile's other settings for which Ollama reloads the weights
+	ownLoading string             // see cluster.Model.OwnLoading
 	context    int                // default context length, if the Modelfile determines it
 	blob       string             // beginning of the digest of the weights
 	file       string             // path of the weights
@@ -91,6 +92,7 @@ func (e *Engine) addShowDetails(ctx context.Context, models []cluster.Model, loa
 		m.OwnBatch = details.ownBatch
 		m.OwnGPULayers = details.ownLayers
 		m.OwnOptions = details.ownOptions
+		m.OwnLoading = details.ownLoading
 		m.HasExperts = details.hasExperts
 		m.Requires = details.requires
 		m.Reranker = string(details.reranker.Method(m.Name))
@@ -120,6 +122,7 @@ var (
 	batchParameter   = regexp.MustCompile(`(?m)^num_batch +(\d\S*)`)
 	layersParameter  = regexp.MustCompile(`(?m)^num_gpu +\d`) // -1 leaves the choice to llama.cpp
 	runnerParameter  = regexp.MustCompile(`(?m)^(num_batch|num_gpu|main_gpu|use_mmap|num_thread|draft_num_predict) .*`)
+	loadingParameter = regexp.MustCompile(`(?m)^(num_gpu|main_gpu|use_mmap|num_thread) +(-?\d+|true|false)\r?$`)
 	draftParameter   = regexp.MustCompile(`(?m)^draft_num_predict +(\d+)`)
 	draftLine        = regexp.MustCompile(`(?m)^DRAFT .*sha256-[0-9a-f]{64}\r?$`)
 	// fileLine matches the files in a Modelfile. The first one has the weights.
@@ -175,6 +178,9 @@ func parseShowResponse(body []byte) showDetails {
 		m.ownBatch = int(min(gjson.Parse(numBatch[1]).Num, maxContext))
 	}
 	m.ownLayers = layersParameter.MatchString(parameters)
+	for _, option := range loadingParameter.FindAllStringSubmatch(parameters, -1) {
+		m.ownLoading += `,"` + option[1] + `":` + option[2]
+	}
 
 	// Ollama raises a smaller num_ctx for some models, so such a value does not tell the real context length.
 	const minReliableContext = 2048

@@ -159,3 +159,10 @@ func TestAnOllamaShowsAModelsExpertsAndItsOwnBatchAndLayers(t *testing.T) {
 		}
 	}
 }
+
+func TestAnOllamaShowsOnWhichDevicesAModelRuns(t *testing.T) {
+	shown := parseShowResponse([]byte(`{"parameters":"num_gpu   0\nstop  \"num_gpu 9\"\nnum_ctx  512\nuse_mmap  false\nnum_thread  1"}`))
+	if want := `,"num_gpu":0,"use_mmap":false,"num_thread":1`; shown.ownLoading != want {
+		t.Errorf("got %s, want %s", shown.ownLoading, want)
+	}
+}

@@ -34,6 +34,8 @@ type attempt struct {
 
 	// These are measured from sent. Unlike the outcome, they are not reset when a background job is paused.
 	firstToken, lastToken time.Duration
+	// generated is the engine's own count of its tokens, or else the number of its records with output.
+	generated int
 
 	attemptWindow
 	dropped []string // the fields that the request's translation has left out
@@ -221,6 +223,7 @@ func (a *attempt) endLease() {
 		a.outcome.Total += a.loading
 	}
 
+	a.x.work.add(a)
 	done := a.done
 	a.done = nil
 	done(a.outcome)

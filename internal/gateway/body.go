@@ -17,9 +17,9 @@ import (
 // readBody reads the whole body into memory, within the limits for one body and for all together.
 func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 	r := x.r
-	limit := g.cfg().MaxBodyBytes
+	limit, remedy := g.bodyLimit()
 	if r.ContentLength > limit {
-		return nil, tooLarge(limit)
+		return nil, tooLarge(limit, remedy)
 	}
 	if r.ContentLength == 0 {
 		return nil, nil
@@ -32,6 +32,9 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 
 	// The client may claim any length, so the full buffer is allocated only when a quarter of it has arrived.
 	body, err := readAll(io.LimitReader(reader, limit+1), r.ContentLength, r.ContentLength/4)
+	if reader.received > limit {
+		return nil, tooLarge(limit, remedy)
+	}
 	if err != nil {
 		// A deadline or an operator may have ended the request. context.Canceled only means that the client is gone.
 		if ctxErr := contextError(x.ctx); ctxErr != nil && !errors.Is(ctxErr, context.Canceled) {
@@ -41,10 +44,6 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 			return nil, err
 		}
 		return nil, badRequest("read request body: " + err.Error())
-	}
-
-	if int64(len(body)) > limit {
-		return nil, tooLarge(limit)
 	}
 	return body, nil
 }
@@ -97,10 +96,13 @@ func readAll(r io.Reader, expected, trustAfter int64) ([]byte, error) {
 	}
 }
 
-func tooLarge(max int64) error {
-	return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf(
-		"request body is larger than %d bytes: send a smaller request, or raise gateway.max_body_bytes on this node", max,
-	))
+// tooLarge returns the error for a body that this node can never take. If it has come from another node, that may know a larger one.
+func tooLarge(limit int64, remedy string) error {
+	return &refusal{
+		status:    http.StatusRequestEntityTooLarge,
+		elsewhere: true,
+		message:   fmt.Sprintf("request body is larger than %d bytes: send a smaller request, or %s", limit, remedy),
+	}
 }
 
 // deadlineReader reads a client's body. The client has a time limit for each chunk, and a minimum rate for the whole.

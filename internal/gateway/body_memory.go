@@ -25,10 +25,34 @@ const (
 	shedInterval = 10 * time.Millisecond
 )
 
+// memoryPerBodyByte is the most memory that a request takes for each byte of its body.
+const memoryPerBodyByte = 5
+
+// budgetWithin returns the budget for bodies: the configured one, unless the process would run out of memory before that is used up.
+func budgetWithin(configured, ram int64) int64 {
+	if ram == 0 {
+		return configured
+	}
+	return min(configured, ram/memoryPerBodyByte)
+}
+
+// bodyLimit returns the size of the largest body that this node takes, and what an operator can do about a larger one.
+func (g *Gateway) bodyLimit() (bytes int64, remedy string) {
+	cfg := g.cfg()
+	switch room := g.bodies.max + freeBody; {
+	case cfg.MaxBodyBytes <= room:
+		return cfg.MaxBodyBytes, "raise gateway.max_body_bytes on this node"
+	case g.bodies.max < cfg.BodyBudgetBytes:
+		return room, "give this node more RAM, of which request bodies get a fifth"
+	default:
+		return room, "raise gateway.body_budget_bytes on this node"
+	}
+}
+
 var errNoMemory = &refusal{
 	status:    http.StatusServiceUnavailable,
 	elsewhere: true,
-	message:   "this node has no memory left for request bodies: try again later, or raise gateway.body_budget_bytes on it",
+	message:   "this node has no memory left for request bodies: try again later, or give it more RAM and raise gateway.body_budget_bytes",
 }
 
 // reserve counts the bytes that have arrived of an exchange's body, until release.

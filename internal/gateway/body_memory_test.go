@@ -94,7 +94,7 @@ func TestWhoWaitsWithMostMemoryMakesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, waiting := testNodes("a"), 1
 		g := newGateway(t, greedy{nodes, &waiting}, nodes, func(string, *http.Request) (*http.Response, error) { return respond(200, "{}"), nil })
-		g.bodies.max = 1 << 20
+		g.bodies.held.Store(g.bodies.max - 1<<20) // by other requests
 		mux := http.NewServeMux()
 		g.Register(mux)
 		body := `{"model":"m","input":"` + strings.Repeat("x", 2<<20) + `"}`
@@ -153,4 +153,32 @@ func TestTheTimeThatAnEngineTakesForABlobIsNotTheClients(t *testing.T) {
 			time.Sleep(50 * time.Second)
 		}
 	})
+}
+
+func TestABodyThatTheBudgetCanNeverHoldIsRefusedForGood(t *testing.T) {
+	for remedy, tc := range map[string]struct{ budget, ram int64 }{
+		"raise gateway.body_budget_bytes": {budget: 1 << 20, ram: 8 << 30},
+		"give this node more RAM":         {budget: 1 << 30, ram: 5 << 20},
+	} {
+		nodes := testNodes("a")
+		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) { return respond(200, "{}"), nil })
+		g.cfg().BodyBudgetBytes = tc.budget
+		g.bodies.max = budgetWithin(tc.budget, tc.ram)
+		mux := http.NewServeMux()
+		g.Register(mux)
+
+		for size, want := range map[int]int{1 << 20: 200, 2 << 20: 413} {
+			for _, isChunked := range []bool{false, true} {
+				r := httptest.NewRequest("POST", "/api/embed", strings.NewReader(`{"model":"m","input":"`+strings.Repeat("x", size)+`"}`))
+				if isChunked {
+					r.ContentLength = -1
+				}
+				w := httptest.NewRecorder()
+				mux.ServeHTTP(w, r)
+				if w.Code != want || strings.Contains(w.Body.String(), remedy) != (want == 413) {
+					t.Errorf("%d bytes, chunked %v: got %d %s, want %d, and %q in a refusal", size, isChunked, w.Code, w.Body, want, remedy)
+				}
+			}
+		}
+	}
 }

@@ -49,6 +49,7 @@ type exchange struct {
 	truncation   possibleTruncation
 	spent        spent
 	phases       phases
+	work         work
 	progress     progress
 	writeTimeout time.Duration  // for each piece of the response
 	running      sync.WaitGroup // parallel attempts at a second engine (hedges), which must end before the handler returns

@@ -70,11 +70,11 @@ import (
 
 // Config bounds what a client may ask of the gateway.
 type Config struct {
-	// MaxBodyBytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 128 MiB.
+	// MaxBodyBytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 1 GiB.
 	MaxBodyBytes int64 `yaml:"max_body_bytes"`
-	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. Queued
-	// requests may use as much again, and at least 256 MiB, for that part, their headers and their connections. Above either
-	// limit, requests are rejected with 503. Default 1 GiB.
+	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
+	// fifth of the machine's or the container's RAM. Queued requests may use as much again, and at least 256 MiB, for that part, their
+	// headers and their connections. Above either limit, requests are rejected with 503. Default 1 GiB.
 	BodyBudgetBytes int64 `yaml:"body_budget_bytes"`
 	// Timeouts protect against clients that are slow or gone.
 	Timeouts Timeouts `yaml:"timeouts"`
@@ -102,7 +102,7 @@ type Timeouts struct {
 // Default returns the defaults.
 func Default() Config {
 	return Config{
-		MaxBodyBytes:    128 << 20,
+		MaxBodyBytes:    1 << 30,
 		BodyBudgetBytes: 1 << 30,
 		Timeouts:        Timeouts{Header: 10 * time.Second, Read: time.Minute, Write: time.Minute, Idle: 2 * time.Minute},
 		Retry:           Retry{Budget: 0.2, Floor: 1},
@@ -194,6 +194,8 @@ type Deps struct {
 	// NoteRequest is called at the end of each prompt, with the CanonicalModel and the engine whose response was garbage, if any.
 	// It must not wait, and may be nil.
 	NoteRequest func(model string, garbageFrom cluster.EngineID)
+	// RAM is the bytes of memory that this process can have, or 0 if that is unknown.
+	RAM int64
 	// Scratch is a folder for files that may be lost.
 	Scratch string
 	// Stopping reports whether the node is shutting down and takes no new requests.
@@ -251,7 +253,7 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 		deps:      deps,
 		metrics:   newMetrics(deps.Registry),
 		budget:    newBudget(cfg.Retry),
-		bodies:    bodyBudget{max: cfg.BodyBudgetBytes, shed: deps.Shed},
+		bodies:    bodyBudget{max: budgetWithin(cfg.BodyBudgetBytes, deps.RAM), shed: deps.Shed},
 		requests:  &requests{},
 		drains:    newDrains(),
 		seed:      maphash.MakeSeed(),

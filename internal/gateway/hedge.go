@@ -43,7 +43,7 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 
 	first.x.attempts++
 	return func(ctx context.Context) (*continuation, *failure) {
-		stop := g.abortIfDead(granted.Target, yield)
+		stop := g.abortLostHedge(req, silent, granted.Target, yield)
 		defer stop()
 		a, failed := g.start(ctx, first.x, req, granted, noHedge)
 		if failed == nil {
@@ -106,7 +106,7 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 	mayWork := (s.mayBeSilent() || a.inToolCall) && !s.g.unresponsive(a.target)
 	mayEnd := silent >= s.longestSilence()
 	return func(ctx context.Context) (*continuation, *failure) {
-		stop := r.g.abortIfDead(granted.Target, yield)
+		stop := r.g.abortLostHedge(r.req, a.target, granted.Target, yield)
 		defer stop()
 		if mayWork {
 			return r.outrun(ctx, granted, mayEnd)

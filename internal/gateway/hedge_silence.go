@@ -172,6 +172,10 @@ func (p *gaps) limit(s Stall) time.Duration {
 // noteToken records the silence before a token, unless the engine is expected to be silent there.
 func (s *stream) noteToken(e dialect.Event) {
 	mayBeSilent := s.mayBeSilent()
+	if e.HasOutput() {
+		s.current.generated++
+	}
+
 	gap := s.current.noteToken(e)
 	if gap == 0 || (mayBeSilent && s.req.endsSilence(e)) {
 		return

@@ -98,14 +98,17 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 	p.load = max(p.load-vramWait, 0)
 	queue := time.Duration(x.progress.waited.Load()) + vramWait
 
+	// A response may be the work of several attempts, and the last engine reports only its own time.
+	generating, work := x.work.total()
 	switch {
 	case p.generate > 0:
+		p.generate = max(p.generate, generating)
 		// Without a stream, the first token arrives with the last, so its time is derived from the engine's timings.
 		first = min(cmp.Or(first, took), took-p.generate)
 	case first > 0 && x.progress.tokens.Load() > 0:
 		// The engine has reported no timings, so those that the gateway has measured on the stream stand in.
 		p.prompt = first - queue - p.load
-		p.generate = took - first
+		p.generate = generating
 	case spent.OutputTokens == 0:
 		// Nothing was generated, as with embeddings, so all the engine's work was on the prompt.
 		p.prompt = cmp.Or(p.prompt, first-queue-p.load)
@@ -141,6 +144,7 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		Pauses:     int64(listed.Pauses),
 		WakeMS:     listed.WakeMS,
 		CPUPercent: listed.CPUPercent,
+		Work:       work,
 	}
 	if x.phases.generate > 0 {
 		e.TimedBy = api.TimedByEngine

@@ -300,6 +300,7 @@ func (g *Gateway) recordFinished(x *exchange, took time.Duration) {
 		PromptMS:     e.PromptMS,
 		GenerateMS:   e.GenerateMS,
 		TimedBy:      e.TimedBy,
+		Work:         e.Work,
 	}
 
 	g.requests.recent.add(r)

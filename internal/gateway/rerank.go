@@ -47,6 +47,25 @@ func (g *Gateway) mustBeRerankable(req *request) error {
 	return nil
 }
 
+// rerankerInfo names the model that a request without one is reranked with. Clients of Text Embeddings Inference ask for that first.
+func (g *Gateway) rerankerInfo(x *exchange) {
+	// Some programs tell the kind of a server by this route, so Ollama's port must not have it.
+	caller := cluster.CallerOf(x.ctx)
+	if caller.OnOllamaPort {
+		g.forwardUnknown(x)
+		return
+	}
+
+	d := newDraft(x)
+	d.Path = dialect.TextsRerankRoute
+	name, err := impliedModel(g.viewOf(x.ctx), d.done(), caller)
+	if err != nil {
+		g.fail(x, err)
+		return
+	}
+	x.respond(http.StatusOK, "application/json", rerank.Info(name))
+}
+
 // maxQueryBytes is about the longest query that a reranker reads, which is 2,048 tokens.
 const maxQueryBytes = 2048 * dialect.BytesPerToken
 

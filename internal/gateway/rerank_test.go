@@ -114,6 +114,16 @@ func TestARequestWithoutAModelMeansTheOnlyOneThatItsKeyAllows(t *testing.T) {
 	}
 }
 
+func TestInfoNamesTheRerankerThatARequestWithoutAModelGets(t *testing.T) {
+	for want, models := range map[int][]string{200: {"secret", "m"}, 400: {"m", "m2"}} {
+		h := newHolders(t, ollamaWithReranker("a", models[0], "bert"), ollamaWithReranker("b", models[1], "bert"))
+		w := served(h, forKeyOf("m*", httptest.NewRequest("GET", "/info", nil)))
+		if namesModel := gjson.Get(w.Body.String(), "model_id").Str == "m"; w.Code != want || namesModel != (want == 200) {
+			t.Errorf("with %v: got %d %s, want status %d", models, w.Code, w.Body, want)
+		}
+	}
+}
+
 // The gateway cannot add a model to a form, so the engine might choose any of its own.
 func TestARestrictedKeysFormMustNameItsModel(t *testing.T) {
 	h := newHolders(t, serverWith("a", "llamacpp", 7, "m", "secret"))

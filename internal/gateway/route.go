@@ -51,6 +51,7 @@ func routes() []*route {
 		{path: "/api/tags", methods: getHead, serve: fromView((*Gateway).tags)},
 		{path: dialect.PsRoute, methods: get, serve: fromView((*Gateway).ps)},
 		{path: dialect.ModelsRoute, methods: get, serve: fromView((*Gateway).v1Models)},
+		{path: dialect.RerankerInfoRoute, methods: get, serve: (*Gateway).rerankerInfo},
 
 		{path: dialect.GenerateRoute, methods: post, serve: (*Gateway).forward, missing: emptyModelNotFound},
 		{path: dialect.ChatRoute, methods: post, serve: (*Gateway).forward, missing: modelRequired},

@@ -105,7 +105,7 @@ func (g *Gateway) needsRecheck(x *exchange, view *cluster.View, own cluster.Targ
 		return !slices.ContainsFunc(holders, cluster.Replica.Serves)
 	}
 
-	isElsewhere := len(holders) > 0 || len(view.InFallbacks(key)) > 0 || cluster.CloudModel(key)
+	isElsewhere := slices.ContainsFunc(holders, cluster.Replica.Serves) || len(view.InFallbacks(key)) > 0 || cluster.CloudModel(key)
 	if isElsewhere {
 		return false
 	}

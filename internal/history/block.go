@@ -11,9 +11,9 @@ import (
 
 // block is a run of encoded entries, and one value in the database.
 //
-// Each entry is stored as a record with its basic fields, which a record with details may precede. Every record has the same layout:
-// a time and 11 numbers as varints, then 5 texts, each after its length. JSON would be several times larger, and every chart decodes
-// all entries. A different layout would need a new bucket.
+// Each entry is stored as a record with its basic fields, which records of each node's work and one with details may precede. Every
+// record has the same layout: a time and 11 numbers as varints, then 5 texts, each after its length. JSON would be several times
+// larger, and every chart decodes all entries. A different layout would need a new bucket.
 type block struct {
 	newest int64 // the latest arrival, in Unix milliseconds
 	data   []byte
@@ -47,11 +47,22 @@ func detailFields(e *api.HistoryEntry) fields {
 	}
 }
 
-// detailsMark is a timestamp thousands of years in the past. It marks a details record in the stored files.
-const detailsMark = -1 << 47
+// workFields returns the fields of a record of one node's work. It has workMark in place of a time.
+func workFields(w *api.NodeWork) fields {
+	return fields{numbers: [11]*int64{&w.PromptTokens, &w.OutputTokens, &w.GenerateMS}, texts: [5]*string{&w.Node}}
+}
+
+// These timestamps lie thousands of years in the past. They mark the optional records in the stored files.
+const (
+	detailsMark = -1 << 47
+	workMark    = detailsMark + 1
+)
 
 func (b *block) add(e *api.HistoryEntry) {
 	b.newest = max(b.newest, e.At.UnixMilli())
+	for i := range e.Work {
+		b.data = workFields(&e.Work[i]).appendTo(b.data, workMark)
+	}
 	if extra := detailFields(e); !extra.empty() {
 		b.data = extra.appendTo(b.data, detailsMark)
 	}
@@ -112,21 +123,24 @@ func decode(data []byte, visit func(*api.HistoryEntry)) {
 		}
 	}
 
-	// Both kinds of records are read into e. The basic one completes the entry.
+	// All kinds of records are read into e. The basic one completes the entry.
 	var e api.HistoryEntry
 	basic := basicFields(&e)
 	extra := detailFields(&e)
 	for offset < len(data) {
-		arrival := readVarint()
-		if arrival == detailsMark {
+		switch arrival := readVarint(); arrival {
+		case workMark:
+			var part api.NodeWork
+			readRecord(new(workFields(&part)))
+			e.Work = append(e.Work, part)
+		case detailsMark:
 			readRecord(&extra)
-			continue
+		default:
+			e.At = time.UnixMilli(arrival).UTC()
+			readRecord(&basic)
+			visit(&e)
+			e = api.HistoryEntry{}
 		}
-
-		e.At = time.UnixMilli(arrival).UTC()
-		readRecord(&basic)
-		visit(&e)
-		e = api.HistoryEntry{}
 	}
 }
 

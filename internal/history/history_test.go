@@ -10,6 +10,7 @@ import (
 	"net/url"
 	"os"
 	"path/filepath"
+	"reflect"
 	"runtime"
 	"strings"
 	"testing"
@@ -138,7 +139,7 @@ func TestOnlyRequestsCauseWritesAndOldOnesAreDeleted(t *testing.T) {
 		s.Add(last)
 		<-time.After(time.Minute)
 		longer := New(Config{Enabled: true, Age: 1000 * time.Hour}, s.deps)
-		if h := longer.Search(ctx, query(t, "since=30d")); h.Total != 1 || h.Entries[0] != last {
+		if h := longer.Search(ctx, query(t, "since=30d")); h.Total != 1 || !reflect.DeepEqual(h.Entries[0], last) {
 			t.Errorf("%+v", h)
 		}
 	})

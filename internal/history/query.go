@@ -168,7 +168,8 @@ func (q *Query) matches(e *api.HistoryEntry) bool {
 	}
 
 	passes := func(filter, value string) bool { return filter == "" || strings.EqualFold(filter, value) }
-	namesMatch := passes(q.User, cmp.Or(e.User, e.Client)) && passes(q.Model, e.Model) && passes(q.Node, e.Node)
+	hasWorked := passes(q.Node, e.Node) || slices.ContainsFunc(e.Work, func(w api.NodeWork) bool { return passes(q.Node, w.Node) })
+	namesMatch := passes(q.User, cmp.Or(e.User, e.Client)) && passes(q.Model, e.Model) && hasWorked
 	if !namesMatch || !hasGain(e.Gains, q.Gain) {
 		return false
 	}

@@ -72,17 +72,46 @@ func (r *result) add(e *api.HistoryEntry) {
 		p.FirstTokens = 1
 		p.FirstTokenMS = e.FirstTokenMS
 	}
-	if e.GenerateMS > 0 && e.OutputTokens > 0 {
-		p.TimedTokens = e.OutputTokens
-		p.GenerateMS = e.GenerateMS
+	if len(e.Work) == 0 {
+		addSpeed(&p, e.OutputTokens, e.GenerateMS)
+	}
+
+	// The other nodes get the tokens of their own work, and the one that has finished the request gets the rest.
+	for _, part := range e.Work {
+		if r.q.By != "node" || part.Node == e.Node {
+			addSpeed(&p, part.OutputTokens, part.GenerateMS)
+			continue
+		}
+		other := api.HistoryPoint{
+			At:           e.At,
+			Group:        part.Node,
+			PromptTokens: min(part.PromptTokens, p.PromptTokens),
+			OutputTokens: min(part.OutputTokens, p.OutputTokens),
+		}
+		addSpeed(&other, part.OutputTokens, part.GenerateMS)
+		r.addPoint(other)
+		p.PromptTokens -= other.PromptTokens
+		p.OutputTokens -= other.OutputTokens
 	}
 	r.addPoint(p)
+}
+
+// addSpeed counts tokens towards a point's mean speed, if they were timed.
+func addSpeed(p *api.HistoryPoint, tokens, generateMS int64) {
+	if tokens > 0 && generateMS > 0 {
+		p.TimedTokens += tokens
+		p.GenerateMS += generateMS
+	}
 }
 
 // listEntry adds an entry to the list of the newest ones.
 func (r *result) listEntry(e api.HistoryEntry) {
 	// The texts of a decoded entry would keep its whole block in memory, so they are copied.
-	for _, record := range []fields{basicFields(&e), detailFields(&e)} {
+	records := []fields{basicFields(&e), detailFields(&e)}
+	for i := range e.Work {
+		records = append(records, workFields(&e.Work[i]))
+	}
+	for _, record := range records {
 		for _, text := range record.texts {
 			if text != nil {
 				*text = strings.Clone(*text)

@@ -55,6 +55,15 @@ func (s System) isOllamaServer(dir string) bool {
 	return s.readText(dir, "comm") == "ollama" && strings.Contains(s.readText(dir, "cmdline"), "\x00serve")
 }
 
+// OwnMemory returns the RAM of the machine, or the limit of this program's control group if that is lower. It is 0 if neither is known.
+func (s System) OwnMemory(ctx context.Context) int64 {
+	total := s.Memory(ctx).Total
+	if limit := s.limitOf(s.readText("proc/self/cgroup")).Total; limit > 0 {
+		return min(total, limit)
+	}
+	return total
+}
+
 // OwnFreeMemory returns how much RAM this program's child processes can take at this moment, or 0 if that is unknown.
 func (s System) OwnFreeMemory(ctx context.Context) int64 {
 	free := s.Memory(ctx).Free

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 // TokensHeader has the number of tokens that a response has cost. TEI's format has no field for that, and uses this header.
@@ -149,4 +150,10 @@ func logit(score float64) float64 {
 	const margin = 1e-15
 	score = min(max(score, margin), 1-margin)
 	return math.Log(score / (1 - score))
+}
+
+// Info describes a reranker in the format of Text Embeddings Inference's /info.
+func Info(model string) []byte {
+	return fmt.Appendf(nil, `{"model_id":%s,"model_type":{"reranker":{}},"max_client_batch_size":%d,"auto_truncate":true}`,
+		rawjson.Quote(model), MaxDocuments)
 }

@@ -11,6 +11,7 @@ import (
 const (
 	rankResponsive = 4 // the engine responds to its node
 	rankHeard      = 2 // this node has heard from the engine's node at least once
+	rankPunctual   = 1 // the request is leaving an engine that has failed or is silent, and the heartbeat of this offer's node is on time
 )
 
 // unheardPenalty is the seconds that are added to an offer for each second since a node that may be dead was last heard.
@@ -42,9 +43,12 @@ func (s *Scheduler) newOffer(round *round, replica cluster.Replica, r *cluster.C
 		o.rank -= garbagePenalty
 	}
 
-	// A node that has missed a heartbeat may be dead, or only late.
+	// A node that has missed a heartbeat may be dead, or only late. Nodes often go silent together, as when a laptop leaves the network.
+	// So a request that has lost one engine does not try such a node while there is another, however slow.
 	if !n.Punctual() {
 		o.penalty = unheardPenalty * round.now.Sub(n.LastSeen).Seconds()
+	} else if r.Purpose == cluster.ForTakeover {
+		o.rank += rankPunctual
 	}
 	return o
 }

@@ -45,7 +45,7 @@ var routeRows = []routeRow{
 
 	// The routes of Ollama and the other engines.
 	{admits: viewers | oneModelKey | localAccount | onPort, body: `{"model":"m"}`, routes: []string{
-		"/api/version", "/api/tags", "/api/ps", "/api/show", "/api/status",
+		"/api/version", "/api/tags", "/api/ps", "/api/show", "/api/status", "/info",
 		"/v1/models", "/v1/models/{model}", "/v1/models/{owner}/{model...}",
 	}},
 	{admits: users | oneModelKey | localAccount | onPort, body: `{"model":"m"}`, routes: []string{

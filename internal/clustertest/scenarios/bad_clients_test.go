@@ -73,6 +73,19 @@ func TestABodyOverTheLimitIsRefusedClearly(t *testing.T) {
 	})
 }
 
+func TestLargeHeadersAndAChatWithManyPhotosAreAccepted(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		entry := c.Start(2, clustertest.Only("a", clustertest.Models("other")))[0]
+		servedBy(t, "b", entry.Ask("POST", "/api/generate", `{"model":"m","prompt":"x"}`, "Cookie", strings.Repeat("c", 500_000)))
+
+		// The body is announced, but not sent. The node would refuse it at once.
+		const withPhotos = "POST /api/chat HTTP/1.1\r\nHost: localhost\r\nExpect: 100-continue\r\nContent-Length: 140000000\r\n\r\n"
+		if r := responseOn(dial(t, entry, withPhotos), atOnce); r.Status != http.StatusContinue {
+			t.Errorf("got %v, want to be asked for the body", r)
+		}
+	})
+}
+
 // countTruncatedBlobs makes the engine read uploads, and count those that break off. An Ollama would keep the others.
 func countTruncatedBlobs(count *atomic.Int64) clustertest.Option {
 	return func(s *clustertest.Setup) {

@@ -216,7 +216,8 @@ func (r *reranking) byEmbeddings(inputs []string, truncates bool) ([]float64, er
 		Embeddings [][]float64 `json:"embeddings"`
 		Tokens     int         `json:"prompt_eval_count"`
 	}
-	err := r.ask(dialect.EmbedRoute, &got, field("input", string(list)), field("truncate", strconv.FormatBool(truncates)), copyOptions(r.model))
+	err := r.ask(dialect.EmbedRoute, &got, field("input", string(list)), field("truncate", strconv.FormatBool(truncates)),
+		copyOptions(r.model, r.held))
 	if err != nil {
 		return nil, err
 	}

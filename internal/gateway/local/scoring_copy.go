@@ -37,9 +37,10 @@ func needsCopy(held cluster.Model) bool { return rerank.Method(held.Reranker) ==
 // runsAsCopy is needsCopy for any engine. Only the main one has copies.
 func runsAsCopy(t cluster.Target, held cluster.Model) bool { return t.IsMain() && needsCopy(held) }
 
-// copyOptions returns the options of every call for a copy. A whole input must fit into one batch.
-func copyOptions(model rerank.Runnable) rawjson.Field {
-	return field("options", fmt.Sprintf(`{"num_ctx":%d,"num_batch":%[1]d}`, model.Scorer.Window))
+// copyOptions returns the options of every call for a copy. A whole input must fit into one batch. The copy has no Modelfile, so it gets
+// the options of the model that it stands for.
+func copyOptions(model rerank.Runnable, held cluster.Model) rawjson.Field {
+	return field("options", fmt.Sprintf(`{"num_ctx":%d,"num_batch":%[1]d%s}`, model.Scorer.Window, held.OwnLoading))
 }
 
 // instead returns a call that takes the place of c. It counts as one for c's model, whichever name its body has.
@@ -89,7 +90,7 @@ func (e *Engines) loadCopy(to cluster.Target, c Call) (*http.Response, Report, e
 		return e.visit(to, c)
 	}
 
-	fields := []rawjson.Field{field("input", "[]"), copyOptions(model)}
+	fields := []rawjson.Field{field("input", "[]"), copyOptions(model, held)}
 	if c.setsKeepAlive() {
 		fields = append(fields, field("keep_alive", string(c.object().Get("keep_alive"))))
 	}

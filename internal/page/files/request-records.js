@@ -18,7 +18,7 @@ import { who } from './overview.js';
  *   queue_ms: number, total_ms: number, first_token_ms: number, load_ms?: number, prompt_ms?: number, generate_ms?: number,
  *   prompt_tokens?: number, output_tokens?: number, context?: number, loads?: number, timed_by?: string, entry_node?: string,
  *   engine?: string, why?: string, failed_node?: string, resumes?: number, wake_ms?: number, cpu_percent?: number,
- *   saved_tokens?: number, gains?: {failovers: number, saved_tokens?: number}}} Entry
+ *   work?: {node: string, output_tokens?: number}[], saved_tokens?: number, gains?: {failovers: number, saved_tokens?: number}}} Entry
  */
 
 /**
@@ -136,5 +136,6 @@ export function oneForEachResponse(list) {
 export function matches(r, { user, model, node, result }) {
   const is = (/** @type {string} */ wanted, /** @type {string} */ value) => !wanted || wanted.toLowerCase() === value.toLowerCase();
   const hasResult = result === 'error' ? isError(r) : is(result, r.result);
-  return hasResult && is(user, r.user || r.client) && is(tag(model), tag(r.model)) && is(node, r.node);
+  const hasWorked = [r, ...r.work || []].some(part => is(node, part.node));
+  return hasResult && is(user, r.user || r.client) && is(tag(model), tag(r.model)) && hasWorked;
 }

@@ -52,7 +52,7 @@ function observedPhases(r) {
   const streamed = Boolean(r.generate_ms || r.listed?.pieces);
   const end = streamed && r.first_token_ms ? r.first_token_ms : r.total_ms;
   const before = Math.max(0, end - r.queue_ms - load.time);
-  const generation = generationPhase(r, r.total_ms - end);
+  const generation = generationPhase(r, r.generate_ms || r.total_ms - end);
   if (streamed) {
     const further = load.time || r.queue_ms >= shortest ? 'another ' : '';
     const unknown = load.time ? '' : ' That may include waiting in the engine and loading the model, besides processing the prompt.';
@@ -77,9 +77,9 @@ function generationPhase(r, time) {
   let text = `Generating took ${brief(time)}.`;
   if (r.result === 'running') {
     text = `It has been generating for ${brief(time)}.`;
-  } else if (r.resumes) { // the tokens are those of all nodes, and the engine's time is that of the last one
-    text = r.timed_by ? `Generating the rest on ${r.node} took ${brief(time)}.` : `Generating took ${brief(time)}, with the failover.`;
-  } else if (count > 1) {
+  } else if (r.work) {
+    text = `Generating took ${brief(time)}: ${r.work.map(part => `about ${tokens(part.output_tokens || 0)} on ${part.node}`).join(', ')}.`;
+  } else if (count > 1 && !r.resumes) {
     const about = r.timed_by ? '' : 'about ';
     text = `Generating ${about}${tokens(count)} took ${brief(time)}, at ${about}${num(1000 * count / time)} tokens/s.`;
   }
@@ -91,9 +91,9 @@ function phases(r) {
   const all = queuePhases(r);
   if (r.node && r.result !== 'waiting') all.push(...r.timed_by ? reportedPhases(r) : observedPhases(r));
   const rest = r.total_ms - sum(all, (/** @type {Phase} */ p) => p.time);
-  if (r.timed_by && rest >= Math.max(shortestLoad, r.total_ms / 10)) {
-    const includes = failedOver(r) ? ' It includes the time before the failover.' : '';
-    const text = `The engine's timings do not account for the remaining ${brief(rest)}.${includes}`;
+  if (rest >= Math.max(shortestLoad, r.total_ms / 10)) {
+    const includes = failedOver(r) ? ' It includes the wait for the failover.' : '';
+    const text = `${r.timed_by ? "The engine's" : 'These'} timings do not account for the remaining ${brief(rest)}.${includes}`;
     all.push({ kind: 'other', name: 'not accounted for', time: rest, text });
   }
   return all.filter(p => p.time >= shortest);
@@ -179,6 +179,8 @@ function nodeSentences(r) {
   if (r.result === 'waiting' && !r.listed?.waiting_for_vram) return [];
   if (!r.node) return [r.why || 'No node got the request.'];
   const sentences = [r.why ? `Routed to ${where(r)}: ${reason(r)}.` : `Routed to ${where(r)}. The reason was not recorded.`];
+  const others = (r.work || []).map(part => part.node).filter(node => node !== r.node && node !== r.failed_node);
+  if (others.length) sentences.push(`${others.join(', ')} also worked on it.`);
   if (r.failed_node) {
     sentences.push(`${r.failed_node} failed, so the ${r.resumes ? 'response was resumed' : 'request was retried'}.`);
   }

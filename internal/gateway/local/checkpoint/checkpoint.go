@@ -67,9 +67,12 @@ type Sent struct {
 	reuses *checkpoint // the last one from an earlier prefix, or nil
 	placed *checkpoint // the one from its own prefix, or nil
 
+	reusedBytes int // before reuses
+
 	// These are only for savings.go, and in tokens.
 	family        *family
-	end           int // with the response; 0 if that is unknown
+	end           int    // with the response; 0 if that is unknown
+	prefix        Counts // zero without one
 	savedByPrefix int
 }
 
@@ -116,6 +119,7 @@ func (t *Tracker) Arrive(p *Prompt, now Situation) (*Sent, *Place) {
 		_, servedBytes = p.placeOf(c.block)
 		if c.tokens > 0 {
 			sent.reuses = c
+			sent.reusedBytes = servedBytes
 		}
 	}
 

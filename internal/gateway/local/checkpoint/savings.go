@@ -34,7 +34,7 @@ func (s Shape) batches() []int {
 // savings is the account of a runner.
 type savings struct {
 	sawStart bool // of the runner; otherwise nobody knows what Ollama alone would have cached
-	owed     int  // the tokens that prefixes have added, and that no saving has made up for
+	owed     int  // the tokens that prefixes have cost or may yet cost, and that no saving has made up for
 }
 
 // family is shared by the prompts that begin alike.
@@ -62,6 +62,7 @@ func firstEnd(earlier []*Sent, p *Prompt, blocks int) int {
 // addPrefix records the counts of a prompt's prefix.
 func (a *savings) addPrefix(s *Sent, prefix Counts, shape Shape) {
 	a.owed += slack
+	s.prefix = prefix
 	s.savedByPrefix = s.savedBy(prefix, shape)
 
 	s.placed.alone.cached = prefix.Cached
@@ -78,6 +79,9 @@ func (a *savings) addResponse(s *Sent, response Counts, shape Shape) (saved int)
 		saved = s.savedByPrefix
 	}
 
+	// A later loss is booked in advance, because a saving cannot be taken back once it is reported.
+	a.owed += s.displaced(response, shape)
+
 	s.noteLength(response)
 	if !a.sawStart {
 		return 0
@@ -86,6 +90,17 @@ func (a *savings) addResponse(s *Sent, response Counts, shape Shape) (saved int)
 	repaid := min(saved, a.owed)
 	a.owed -= repaid
 	return saved - repaid
+}
+
+// displaced returns the most tokens that a prompt's prefix may cost a later prompt. If the rest after the prefix is shorter than a batch,
+// the checkpoint that would lie one batch before the prompt's end lies as far before the prefix's end, or where the prefix has started.
+func (s *Sent) displaced(response Counts, shape Shape) (tokens int) {
+	for _, batch := range shape.batches() {
+		if alone := response.Prompt - batch; alone < s.prefix.Prompt {
+			tokens = max(tokens, alone-max(s.prefix.Prompt-batch, s.prefix.Cached))
+		}
+	}
+	return tokens
 }
 
 // startsAtCheckpoint reports whether a request has started at the checkpoint of an earlier prefix, and neither before nor after it.
@@ -108,16 +123,21 @@ func (s *Sent) savedBy(request Counts, shape Shape) int {
 	if mayHaveSlidBack {
 		return 0
 	}
-	return max(c.tokens-slack-s.family.cachedAlone(c, shape), 0)
+
+	// The prompt may share more with an earlier one than what lies before the checkpoint. A token has at least one byte.
+	branch := c.tokens + s.sharedBytes - s.reusedBytes
+	if s.hadPrefix() {
+		branch = s.placed.tokens
+	}
+	return max(c.tokens-slack-max(c.alone.cached, s.family.cachedAlone(branch, shape)), 0)
 }
 
-// cachedAlone returns the most tokens before a checkpoint that Ollama alone may have cached. There, each prompt would have left a
+// cachedAlone returns the most tokens before a branch that Ollama alone may have cached. There, each prompt would have left a
 // checkpoint one batch before its end.
-func (f *family) cachedAlone(c *checkpoint, shape Shape) int {
-	// The real branch may lie a block and a word after the prefix's end.
-	latest := c.tokens + blockBytes + maxWordBytes
+func (f *family) cachedAlone(branch int, shape Shape) (cached int) {
+	// The real branch may lie a block and a word later.
+	latest := branch + blockBytes + maxWordBytes
 
-	cached := c.alone.cached
 	for _, length := range f.lengths {
 		for _, batch := range shape.batches() {
 			if at := length - batch; at <= latest {
