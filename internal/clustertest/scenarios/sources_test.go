@@ -849,3 +849,16 @@ func TestOllamaRunPullsAnOfflineModelOnlyIfTheRegistryHasTheSameVersion(t *testi
 		}
 	}, func(s *clustertest.Setup) { s.Config.Models.Replicas = 1 })
 }
+
+func TestAModelThatWasJustMadeInOllamaServesAtOnceBesideAnOfflineNamesake(t *testing.T) {
+	withSources(t, func(h sourcesHouse) {
+		h.makeDirectly(h.b, "theirs")
+		time.Sleep(idleNews)
+		h.b.Stop()
+		time.Sleep(idleNews)
+		h.a.Ask("GET", "/api/tags", "")
+
+		h.makeDirectly(h.a, "mine")
+		servedBy(h.T, "a", h.a.Generate("m", "hello"))
+	})
+}
