@@ -153,10 +153,12 @@ type Progress struct {
 // Success is the Status of the last record.
 const Success = "success"
 
-// The states of a transfer.
+// The states of a transfer. They are the values of cluster.CopyState.
 const (
-	TransferWaiting = "waiting"
-	TransferRunning = "running"
+	TransferWaiting  = "waiting"
+	TransferRunning  = "running"
+	TransferRetrying = "retrying"
+	TransferFailed   = "failed"
 )
 
 // Transfer is a model that a node is downloading or copying.
@@ -165,11 +167,12 @@ type Transfer struct {
 	Node     string           `json:"node"` // name of the node that gets the model
 	Model    string           `json:"model"`
 	Digest   string           `json:"digest"`
-	State    string           `json:"state"` // TransferWaiting or TransferRunning
-	Size     int64            `json:"size"`  // bytes
-	Have     int64            `json:"have"`  // bytes that are there and verified
-	Rate     int64            `json:"rate"`  // bytes a second
-	ETA      string           `json:"eta"`   // a duration; "" when unknown
+	State    string           `json:"state"`            // "waiting", "running", "retrying" or "failed"
+	Reason   string           `json:"reason,omitempty"` // why it is retrying, or has failed
+	Size     int64            `json:"size"`             // bytes
+	Have     int64            `json:"have"`             // bytes that are there and verified
+	Rate     int64            `json:"rate"`             // bytes a second
+	ETA      string           `json:"eta"`              // a duration; "" when unknown
 	Sources  []TransferSource `json:"sources"`
 	Upstream bool             `json:"upstream"` // a part comes from the registry
 	Since    time.Time        `json:"since"`

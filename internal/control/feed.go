@@ -278,6 +278,7 @@ func nodeForWebUI(n *cluster.Node) *cluster.Node {
 	shown.Blobs = nil
 	shown.PeerAddrs = nil
 	shown.Fetches = nil
+	shown.FailedFetches = nil
 	shown.Forecasts = nil
 	shown.Unusual = nil
 	shown.Symptoms = nil
