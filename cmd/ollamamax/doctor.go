@@ -110,7 +110,8 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	findings = append(findings, doctor.DescribeVersions(status.Nodes, list.Models)...)
 	findings = append(findings, doctor.WarnOfOldOllamas(status.Nodes, list.Models)...)
 	findings = append(findings, doctor.SuggestForNewNodes(status.Nodes, list.Models)...)
-	return append(findings, doctor.SuggestReplicas(list.Models)...)
+	findings = append(findings, doctor.DiagnoseCopies(status.Copies)...)
+	return append(findings, doctor.SuggestReplicas(list.Models, status.Copies...)...)
 }
 
 // diagnoseStopped finds out why a request to this machine's node has failed.

@@ -106,9 +106,7 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 	if lost := unavailableModels(s.Nodes); len(lost) > 0 {
 		fmt.Fprintf(w, "\nNo node can serve these models now: %s\n", strings.Join(lost, ", "))
 	}
-	if s.WithoutFailover > 0 {
-		fmt.Fprintln(w, "\n"+withoutFailoverText(s.WithoutFailover))
-	}
+	printCopies(w, s)
 	if text := undecidedSharingText(s); text != "" {
 		fmt.Fprintf(w, "\n%s\n%s\n", text, shareAdvice)
 	}

@@ -60,8 +60,20 @@ type Status struct {
 	Problems int `json:"problems"`
 	// WithoutFailover is how many models only one node has, in a cluster of several nodes. GET /api/v1/failover has them.
 	WithoutFailover int `json:"without_failover,omitempty"`
+	// Copies are the copies and downloads that the online nodes report. GET /api/v1/transfers has their details.
+	Copies []Copy `json:"copies,omitempty"`
 	// Pending lists nodes on the local network that are not members. They can join with a token.
 	Pending []Stranger `json:"pending"`
+}
+
+// Copy is a model on its way to a node, as that node reports it.
+type Copy struct {
+	Model string `json:"model"` // canonical
+	Node  string `json:"node"`  // a name
+	State string `json:"state"` // as in Transfer
+	Text  string `json:"text"`  // the state with its progress or its reason, such as "the copy to mini is running (20 %)"
+	// ForFailover says that the model is one of those that Status.WithoutFailover counts.
+	ForFailover bool `json:"for_failover,omitempty"`
 }
 
 // Stranger is a node on the local network that is not a member. Nobody has verified what it says about itself.

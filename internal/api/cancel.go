@@ -16,3 +16,6 @@ type Cancelled struct {
 type CancelledPlan struct {
 	Message string `json:"message,omitempty"` // as in Cancelled, if the plan was a copy
 }
+
+// DownloadIsKept tells a user what becomes of a cancelled download from a registry.
+const DownloadIsKept = "The downloaded part is kept for a day, so that the next pull resumes it."

@@ -16,6 +16,10 @@ type FailoverCopy struct {
 	From  string `json:"from"`  // a node's name
 	To    string `json:"to"`
 	Size  int64  `json:"size"` // bytes to copy; files that several models share count once
+	// ModelSize is the size of the whole model in bytes.
+	ModelSize int64 `json:"model_size,omitempty"`
+	// SharesWith names the earlier copy in the list that brings the same weights. Its Size includes them.
+	SharesWith string `json:"shares_with,omitempty"`
 }
 
 // SkippedModel is a model that gets no second replica.

@@ -83,6 +83,19 @@ func (v *View) Copies(model string) (copies []Copy) {
 	return copies
 }
 
+// AllCopies returns the copies of all models to the nodes that are online.
+func (v *View) AllCopies() (copies []Copy) {
+	for _, n := range v.Nodes {
+		if n.Condition == Dead {
+			continue
+		}
+		for _, f := range slices.Concat(n.Fetches, n.FailedFetches) {
+			copies = append(copies, n.copyOf(f))
+		}
+	}
+	return copies
+}
+
 // CopyTo returns the copy of a model to one node. It returns false if that node reports none: the copy has not begun, was stopped, or is
 // complete, which View.Holds tells.
 func (v *View) CopyTo(id NodeID, model string) (Copy, bool) {
@@ -97,8 +110,11 @@ func (v *View) CopyTo(id NodeID, model string) (Copy, bool) {
 	if i < 0 {
 		return Copy{}, false
 	}
+	return n.copyOf(reported[i]), true
+}
 
-	c := Copy{Fetch: reported[i], Node: n}
+func (n *Node) copyOf(f Fetch) Copy {
+	c := Copy{Fetch: f, Node: n}
 	c.State = cmp.Or(c.State, CopyRunning)
 
 	// The last report of an offline node says nothing about the present.
@@ -106,5 +122,5 @@ func (v *View) CopyTo(id NodeID, model string) (Copy, bool) {
 		c.State = CopyWaiting
 		c.Reason = n.Name + " is offline"
 	}
-	return c, true
+	return c
 }

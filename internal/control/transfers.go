@@ -16,7 +16,7 @@ var ErrUnknownTransfer = errors.New("unknown transfer")
 
 // registerTransfers adds the routes about downloads and copies of models.
 func (c *Control) registerTransfers(routes *catalog) {
-	routes.add("GET /api/v1/transfers", does("List the running model transfers").gives(200, api.Transfers{}),
+	routes.add("GET /api/v1/transfers", does("List the running and the failed model transfers").gives(200, api.Transfers{}),
 		func(w http.ResponseWriter, r *http.Request) {
 			c.show(w, r, http.StatusOK, c.transfers(r))
 		})

@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -10,10 +11,12 @@ import (
 )
 
 // SuggestReplicas says how to replicate the models that have only one replica. It does not warn, because every model starts with one.
-func SuggestReplicas(models []api.Model) []Finding {
+// A model whose copy has begun needs no such advice.
+func SuggestReplicas(models []api.Model, copies ...api.Copy) []Finding {
 	var lines []string
 	for _, m := range models {
-		if m.OnlyCopy && len(m.Replicas) > 0 {
+		hasCopy := slices.ContainsFunc(copies, func(c api.Copy) bool { return c.Model == cluster.CanonicalModel(m.Name) })
+		if m.OnlyCopy && len(m.Replicas) > 0 && !hasCopy {
 			name := plaintext.Line(m.Name)
 			node := plaintext.Line(m.Replicas[0].Node)
 			size := cluster.FormatSize(m.Replicas[0].Size)

@@ -2,58 +2,110 @@ package models
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"slices"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
-// discardWait is how long a cancelled job waits for the engine's list, and for its downloads to let go of their files.
+// This file deletes the files of fetches that have been abandoned, from the spool and from the engine's folder.
+
+// discardWait is how long cancelled downloads may take to let go of their files.
 const discardWait = 2 * time.Second
 
-// discardDownload deletes what a cancelled job has put into the spool, except the blobs that another model or a repair needs. A blob that
-// is still in use is left to sweep.
-func (m *Models) discardDownload(ctx context.Context, j *job) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), discardWait)
-	defer cancel()
-
-	// The engine may have got the model in the last moment, and the caller of the cancellation must learn that.
-	m.deps.Refresh(ctx)
-
-	m.mu.Lock()
-	delete(m.paused, j.digest)
-	supplies := j.supplies
-	hasTwin := false
-	for other := range m.jobs {
-		hasTwin = hasTwin || (other.digest == j.digest && other != j.target)
-	}
-	m.mu.Unlock()
-
-	// A job for another name of the same model needs all its blobs.
-	model, isKnown := m.stock.Model(j.digest)
-	if hasTwin || !isKnown {
-		return
-	}
-	others := m.expectedModels(m.pausedModels(time.Now()))
-	delete(others, j.digest)
-	needed := m.blobsOfAll(others)
-
-	for _, s := range supplies {
-		if needed[s.Blob.Digest] {
-			continue
-		}
-		select {
-		case <-s.Done():
-		case <-ctx.Done():
-		}
-	}
-
-	m.discardBlobs(model.Blobs, needed)
+// freeRequest asks a node to delete the files of copies that have been stopped.
+type freeRequest struct {
+	Names []string `json:"names"` // canonical
+	// Version is the State's version that no longer asks for the copies. The node catches up to it first.
+	Version uint64 `json:"version"`
 }
 
-// discardBlobs deletes blobs from the spool, except those that are needed, in use or under repair.
+// freeCopies deletes the files of stopped copies. It returns why some of them stay, or "" if all are gone or other models need them.
+func (m *Models) freeCopies(ctx context.Context, req freeRequest) (whyKept string) {
+	peercall.CatchUp(ctx, m.deps.State, req.Version)
+	for _, u := range m.idleFetches() {
+		if slices.Contains(req.Names, u.target().name) && m.callOff(u) == resumable {
+			whyKept = "a pull within a day resumes the download"
+		}
+	}
+	m.publish()
+
+	if err := m.discardAbandoned(ctx); err != nil {
+		periodic.Wake(m.unfinished.changed)
+		return reasonText(err.Error())
+	}
+	return whyKept
+}
+
+// discardAbandoned deletes the files of all abandoned fetches. A fetch is forgotten when no further attempt can delete more of them.
+func (m *Models) discardAbandoned(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	select {
+	case m.discarding <- struct{}{}:
+		defer func() { <-m.discarding }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+
+	var errs []error
+	for _, u := range m.idleFetches() {
+		if u.Fate == abandoned {
+			errs = append(errs, m.discardFetch(ctx, u))
+			m.publish()
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// discardFetch deletes the files of one fetch, except those that another model or a repair needs.
+func (m *Models) discardFetch(ctx context.Context, u unfinishedFetch) error {
+	paused := m.pausedModels(time.Now())
+	others := m.expectedModels(paused)
+	if !m.downloadingModels(paused)[u.Digest] {
+		delete(others, u.Digest)
+	}
+	needed := m.blobsOfAll(others)
+
+	// The spool goes first, because the engine needs a little disk space to delete its blobs.
+	model, _ := m.stock.Model(u.Digest)
+	m.awaitUnsupplied(ctx, model.Blobs, needed)
+	m.discardBlobs(model.Blobs, needed)
+
+	m.passOnBlobs(u)
+	brought := slices.DeleteFunc(slices.Clone(model.Blobs), func(b manifest.Blob) bool {
+		return !slices.Contains(u.Brought, b.Digest) || needed[b.Digest] || m.isRepairing(b.Digest)
+	})
+	if err := m.discardFromEngine(ctx, brought); err != nil {
+		return fmt.Errorf("%w; the node tries again later", err)
+	}
+
+	m.unfinished.updateIfSame(u, forgetFetch)
+	return m.discardEnginePartials(ctx, brought)
+}
+
+// awaitUnsupplied waits briefly for the cancelled downloads of the blobs that are not needed. One that takes longer is left to sweep.
+func (m *Models) awaitUnsupplied(ctx context.Context, blobs []manifest.Blob, needed map[string]bool) {
+	ctx, cancel := context.WithTimeout(ctx, discardWait)
+	defer cancel()
+
+	isEnding := func(b manifest.Blob) bool { return !needed[b.Digest] && m.supplier.Has(b.Digest) }
+	for slices.ContainsFunc(blobs, isEnding) {
+		if !periodic.Sleep(ctx, 20*time.Millisecond) {
+			return
+		}
+	}
+}
+
+// discardBlobs deletes blobs from the spool, except those that are needed, in use or under repair. A peer that reads a blob keeps it only
+// if one of the engine's models has it, because that peer has other sources for the rest.
 func (m *Models) discardBlobs(blobs []manifest.Blob, needed map[string]bool) {
 	for _, b := range blobs {
-		isInUse := m.supplier.Has(b.Digest) || m.spool.InUse(b.Digest)
+		isInUse := m.supplier.Has(b.Digest) || (m.spool.InUse(b.Digest) && m.stock.Uses(b.Digest))
 		if isInUse || needed[b.Digest] || m.isRepairing(b.Digest) {
 			continue
 		}
@@ -62,3 +114,61 @@ func (m *Models) discardBlobs(blobs []manifest.Blob, needed map[string]bool) {
 		}
 	}
 }
+
+// passOnBlobs lets the other unfinished fetches inherit the blobs that they share with an abandoned one, so that the last one deletes them.
+func (m *Models) passOnBlobs(from unfinishedFetch) {
+	for _, other := range m.unfinished.all() {
+		blobs := m.blobsOfAll(map[string]bool{other.Digest: true})
+		shared := slices.DeleteFunc(slices.Clone(from.Brought), func(digest string) bool { return !blobs[digest] })
+		if other.target() != from.target() && len(shared) > 0 {
+			m.unfinished.update(other.target(), func(u *unfinishedFetch) { u.bring(shared) })
+		}
+	}
+}
+
+// discardFromEngine has the engine delete those of the blobs that it has, and that none of its models uses.
+func (m *Models) discardFromEngine(ctx context.Context, blobs []manifest.Blob) error {
+	if len(blobs) == 0 {
+		return nil
+	}
+	if _, isReady := m.deps.EngineModels(); !isReady {
+		return errors.New("its Ollama does not respond")
+	}
+
+	present := slices.DeleteFunc(slices.Clone(blobs), func(b manifest.Blob) bool { return !m.install.HasBlob(ctx, b.Digest) })
+	if len(present) == 0 {
+		return context.Cause(ctx)
+	}
+
+	// A create or a pull may have found a blob in the folder, and relies on it before any model lists it.
+	if m.isEnginePulling() {
+		return errors.New("its Ollama is pulling a model that may need them")
+	}
+	list := manifest.Listing(present)
+	if _, err := m.stock.Learn(manifest.DigestOf(list), list); err != nil {
+		return err
+	}
+	err := m.creates.removeIfIdle(func() error { return m.install.Prune(ctx, manifest.DigestOf(list)) })
+	m.stock.Rescan(ctx)
+	return err
+}
+
+// discardEnginePartials deletes the partial files that the engine has left of the blobs, as after a full disk. Ollama has no API for that.
+func (m *Models) discardEnginePartials(ctx context.Context, blobs []manifest.Blob) error {
+	folder := m.readableFolder()
+	if folder == "" || m.isEnginePulling() {
+		return nil
+	}
+
+	var digests []string
+	for _, b := range blobs {
+		digests = append(digests, b.Digest)
+	}
+	if err := folder.RemoveIdlePartials(ctx, digests); err != nil {
+		return fmt.Errorf("its Ollama deletes them at its next start (%w)", err)
+	}
+	return nil
+}
+
+// isEnginePulling reports whether the engine is pulling any model by itself.
+func (m *Models) isEnginePulling() bool { return m.isFetching("") }

@@ -36,9 +36,8 @@ func (m *Models) fetchAndInstall(ctx context.Context, j *job, name manifest.Name
 		}
 	}()
 
-	// A download that has failed, and was not cancelled, is kept for the next attempt.
+	// The error of a download names the model already.
 	if err != nil && ctx.Err() == nil {
-		m.keepPartialDownload(j)
 		return err
 	}
 	if err != nil {
@@ -119,13 +118,6 @@ func (m *Models) cleanSpool(j *job, release func()) {
 	})
 }
 
-// keepPartialDownload marks a failed job as paused. Its blobs then stay in the spool for a while, so that the next pull can resume.
-func (m *Models) keepPartialDownload(j *job) {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.paused[j.digest] = time.Now()
-}
-
 const (
 	progressEvery = 250 * time.Millisecond
 	// maxSupplies is how many blobs a job fetches at a time. Some models have a blob for each tensor, and a node serves only a few
@@ -154,6 +146,8 @@ func (m *Models) fetchMissingBlobs(ctx context.Context, j *job, name manifest.Na
 	if m.stock.Locked() {
 		missing = slices.DeleteFunc(missing, func(digest string) bool { return m.install.HasBlob(ctx, digest) })
 	}
+
+	m.noteBegun(j, slices.DeleteFunc(slices.Clone(missing), m.engineHasBegun))
 
 	ctx, endUploads := context.WithCancel(ctx)
 	defer endUploads()
@@ -253,11 +247,6 @@ func (m *Models) reportProgress(j *job) {
 	j.reported = time.Now()
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, s := range j.supplies {
-		if host := m.supplier.Progress(s).WaitsFor; host != "" {
-			j.progress.Add(statusRecord("waiting for " + host + ", which is unavailable"))
-		}
-	}
 
 	if j.manifest != nil && j.manifest.HasTensors() {
 		t := m.transfer(j)

@@ -52,10 +52,11 @@ type group struct {
 	mu      sync.Mutex
 	state   *cluster.State
 	leader  cluster.NodeID
-	idle    bool  // the leader does nothing by itself
-	refusal error // of the leader, for a model that nobody holds
-	refuses int   // how many placement requests to refuse, like a leader that sees all engines still starting
-	cut     bool  // nothing can be agreed
+	idle    bool   // the leader does nothing by itself
+	refusal error  // of the leader, for a model that nobody holds
+	refuses int    // how many placement requests to refuse, like a leader that sees all engines still starting
+	cut     bool   // nothing can be agreed
+	weights string // the digest that the View gives as the weights of every model
 	members map[cluster.NodeID]*member
 	logs    sync.Mutex // of logged: nodes write while they hold locks of their own
 	logged  bytes.Buffer
@@ -83,6 +84,7 @@ type member struct {
 	http     *http.Transport
 	stop     func()
 	loses    atomic.Int32  // so many responses of other nodes are lost
+	readOnly atomic.Bool   // the engine cannot write to its folder
 	changes  atomic.Int32  // of what the node has published
 	swept    time.Duration // how far ahead of the time sweepLater has been
 	net      *mesh.MemoryNode
@@ -422,9 +424,13 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 		if n.dead {
 			node.Condition, node.Asleep = cluster.Dead, n.sleeps
 		}
+		for i := range node.Models {
+			node.Models[i].Blob = cmp.Or(g.weights, node.Models[i].Blob)
+		}
 		markManaged(node, records[id], g.state)
 		told := n.Published()
 		node.Blobs, node.Fetches, node.Deletions = told.Blobs, told.Fetches, told.Deletions
+		node.FailedFetches = told.FailedFetches
 		node.DeferredDeletions = n.DeferredDeletions()
 		nodes = append(nodes, node)
 	}
@@ -438,6 +444,11 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 
 // RoundTrip sends a request to the engine.
 func (n *member) RoundTrip(r *http.Request) (*http.Response, error) {
+	if n.readOnly.Load() && r.URL.Path == "/api/pull" {
+		body := strings.NewReader(`{"error":"open blobs: read-only file system"}`)
+		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(body)}, nil
+	}
+
 	at, err := url.Parse(n.engine.URL + r.URL.RequestURI())
 	if err != nil {
 		return nil, err

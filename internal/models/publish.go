@@ -31,13 +31,14 @@ const (
 
 // Published is what this node publishes to the other nodes about its models.
 type Published struct {
-	Blobs      []cluster.Blob
-	Fetches    []cluster.Fetch
-	Deletions  []cluster.Deletion
-	Footprints map[string]*cluster.Footprint // by a model's digest
-	Damaged    map[string]bool               // digests of models with a damaged blob
-	Shared     map[string]int64              // bytes that a model shares with others, by its digest
-	Combined   map[string]bool               // listed names that have several variants
+	Blobs         []cluster.Blob
+	Fetches       []cluster.Fetch
+	FailedFetches []cluster.Fetch
+	Deletions     []cluster.Deletion
+	Footprints    map[string]*cluster.Footprint // by a model's digest
+	Damaged       map[string]bool               // digests of models with a damaged blob
+	Shared        map[string]int64              // bytes that a model shares with others, by its digest
+	Combined      map[string]bool               // listed names that have several variants
 	// Files are the models whose files this node put into a llama-server's folder, keyed by the name that the engine lists. A Model without
 	// a name must not be published, because its file is being added or removed.
 	Files map[string]cluster.Model
@@ -158,8 +159,11 @@ func (m *Models) sweep(now time.Time) {
 		m.deps.Log.Warn("cannot delete blobs from the spool", "err", err)
 	}
 
-	// A manifest is kept for each model that is paused, held or desired.
+	// A manifest is kept for each model that is paused, held or desired, or whose files are still to be deleted.
 	needed := paused
+	for _, u := range m.unfinished.all() {
+		needed[u.Digest] = needed[u.Digest] || u.Fate == abandoned
+	}
 	listed, _ := m.deps.EngineModels()
 	for _, l := range listed {
 		needed[l.Digest] = true
@@ -169,19 +173,6 @@ func (m *Models) sweep(now time.Time) {
 	}
 	needsManifest := func(model string) bool { return needed[model] || m.isFetching(model) || m.isDeletedForRepair(model) }
 	m.stock.Forget(now.Add(-keepUnused), needsManifest)
-}
-
-// pausedModels returns the digests of the models whose stopped downloads may yet be resumed. It forgets those that have expired.
-func (m *Models) pausedModels(now time.Time) map[string]bool {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	maps.DeleteFunc(m.paused, func(_ string, at time.Time) bool { return now.Sub(at) > keepPaused })
-
-	models := map[string]bool{}
-	for digest := range m.paused {
-		models[digest] = true
-	}
-	return models
 }
 
 // expectedModels returns the digests of the models that are paused or being fetched, and of those that may come here because too few nodes
@@ -303,6 +294,7 @@ func (m *Models) publishNow() {
 
 	m.mu.Lock()
 	current.Fetches = m.runningFetches(remaining)
+	current.FailedFetches = m.failedFetches()
 	changed := !reflect.DeepEqual(current, m.published)
 	if changed {
 		m.published = current
@@ -368,6 +360,7 @@ func (m *Models) runningFetches(remaining map[target]*cluster.Left) (fetches []c
 		}
 
 		f := cluster.Fetch{Name: model.name, Digest: model.digest, Left: remaining[model]}
+		f.State, f.Reason = j.state()
 		if j.manifest != nil {
 			f.Size = j.manifest.Size()
 		}
@@ -378,6 +371,17 @@ func (m *Models) runningFetches(remaining map[target]*cluster.Left) (fetches []c
 	slices.SortFunc(fetches, func(a, b cluster.Fetch) int {
 		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.Digest, b.Digest))
 	})
+	return fetches
+}
+
+// failedFetches returns the failed copies to publish. The caller holds m.mu.
+func (m *Models) failedFetches() (fetches []cluster.Fetch) {
+	for _, t := range m.failedTransfers() {
+		fetches = append(fetches, cluster.Fetch{
+			Name: cluster.CanonicalModel(t.Model), Digest: t.Digest, State: t.State, Reason: t.Reason,
+			Size: t.Size, Left: &cluster.Left{Spool: t.Size - t.Have},
+		})
+	}
 	return fetches
 }
 

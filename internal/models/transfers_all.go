@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -36,7 +37,8 @@ func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 		Node:     node.Name,
 		Model:    t.Model,
 		Digest:   t.Digest,
-		State:    api.TransferRunning,
+		State:    string(cmp.Or(t.State, cluster.CopyRunning)),
+		Reason:   t.Reason,
 		Size:     t.Size,
 		Have:     t.Have,
 		Rate:     int64(t.Rate),
@@ -44,7 +46,7 @@ func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 		Since:    t.Since,
 		Sources:  []api.TransferSource{},
 	}
-	if t.Waiting {
+	if t.Waiting && t.State == "" {
 		wire.State = api.TransferWaiting
 	}
 	if t.ETA > 0 {

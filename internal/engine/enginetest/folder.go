@@ -65,8 +65,13 @@ type manifest struct {
 	Layers        []layer `json:"layers"`
 }
 
-// files returns the model's files in the order in which they are pulled and pushed.
-func (m manifest) files() []layer { return append(slices.Clone(m.Layers), m.Config) }
+// files returns the model's files in the order in which they are pulled and pushed. As in Ollama, the configuration may be missing.
+func (m manifest) files() []layer {
+	if m.Config.Digest == "" {
+		return m.Layers
+	}
+	return append(slices.Clone(m.Layers), m.Config)
+}
 
 func newFolder(dir string, transport http.RoundTripper) *folder {
 	// If this fails, the first write reports an error.

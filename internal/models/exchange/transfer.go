@@ -421,6 +421,7 @@ type SourceProgress struct {
 	Bytes     int64
 	Rate      float64 // recent bytes per second
 	Failure   string  // why it is not connected
+	Busy      bool    // it serves other nodes first
 }
 
 // Progress returns how much has arrived, and from which sources. It may be called at any time.
@@ -434,6 +435,7 @@ func (t *Transfer) Progress() Progress {
 		s := SourceProgress{Node: id, Bytes: n.bytes, Rate: n.rate.perSecond, Connected: n.requests > 0}
 		if n.failure != nil && !s.Connected {
 			s.Failure = n.failure.Error()
+			s.Busy = errors.Is(n.failure, errBusy)
 		}
 		p.Sources = append(p.Sources, s)
 	}

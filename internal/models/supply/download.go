@@ -23,6 +23,9 @@ const (
 func (x *Supplier) download(ctx context.Context, s *Supply) error {
 	from := x.deps.Upstream.Remote(s.origin).Blob(s.Blob.Digest, s.Blob.Size)
 	from.Limit = x.limited
+	x.mu.Lock()
+	s.download = from
+	x.mu.Unlock()
 
 	work, ctx := errgroup.WithContext(ctx)
 	work.Go(func() error { return s.partial.VerifyAsItArrives(ctx) })

@@ -87,6 +87,9 @@ func (x *Supplier) fetch(ctx context.Context, s *Supply) error {
 			continue
 		}
 
+		x.mu.Lock()
+		s.failure = err
+		x.mu.Unlock()
 		if err != nil {
 			x.deps.Log.Debug("blob is not here yet", "blob", shortDigest(s.Blob.Digest), "err", err)
 			if state.failingSince.IsZero() {
@@ -167,6 +170,10 @@ func (x *Supplier) tryRegistry(ctx context.Context, s *Supply, state *fetchState
 	next := retryLater
 	if granted || goesAhead {
 		next, err = x.tryDownload(ctx, s, state, excluded)
+	} else {
+		x.mu.Lock()
+		s.download = nil
+		x.mu.Unlock()
 	}
 
 	// Waiting for another node's download is no failure, and an outage of the registry has its own deadline.
@@ -372,6 +379,7 @@ func (x *Supplier) copyFromPeers(ctx context.Context, s *Supply) (received int64
 	t := x.deps.Exchange.Transfer(s.Blob.Digest, p, sources)
 	x.mu.Lock()
 	s.transfer = t
+	s.download = nil
 	x.mu.Unlock()
 
 	// As soon as the first piece is stored, callers can begin to read the blob, and other nodes can fetch from this one.

@@ -27,9 +27,5 @@ func (x *Supplier) waitOutOutage(ctx context.Context, s *Supply) bool {
 	if time.Since(s.outage.since) > giveUpAfter {
 		return false
 	}
-
-	x.mu.Lock()
-	s.waitsFor = x.hostOf(s)
-	x.mu.Unlock()
 	return periodic.Sleep(ctx, handOverWithin)
 }

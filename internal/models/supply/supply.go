@@ -94,7 +94,8 @@ type Supply struct {
 	bannedPeers  map[cluster.NodeID]bool // nodes that sent wrong bytes
 	fromRegistry bool                    // this node downloads the blob from the registry
 	refetched    bool                    // the blob was corrupt, and has had to be fetched again
-	waitsFor     string                  // the registry that was unavailable at the last attempt, or ""
+	download     *upstream.Blob          // nil unless the last source that was tried is the registry
+	failure      error                   // of the last attempt
 	err          error
 }
 
@@ -219,8 +220,6 @@ type Progress struct {
 	Rate     float64 // bytes per second
 	Registry bool    // it comes from the registry
 	Sources  []Source
-	// WaitsFor is the host of a registry that was unavailable at the last attempt; "" if there is none.
-	WaitsFor string
 }
 
 // Source is a peer that has sent some of a blob.
@@ -237,7 +236,7 @@ func (x *Supplier) Progress(s *Supply) Progress {
 		return Progress{Came: -1}
 	}
 
-	p := Progress{Came: s.partial.Received(), Registry: s.fromRegistry, WaitsFor: s.waitsFor}
+	p := Progress{Came: s.partial.Received(), Registry: s.fromRegistry}
 	if s.fromRegistry {
 		const minSeconds = 0.1
 		seconds := max(time.Since(s.startedAt).Seconds(), minSeconds)

@@ -22,7 +22,8 @@ type Blob struct {
 	// location is where the registry has last redirected to, usually a CDN. Further ranges are requested there, which saves a round trip
 	// each and spares the registry's rate limit.
 	location atomic.Pointer[url.URL]
-	received atomic.Int64 // bytes, over all connections
+	received atomic.Int64          // bytes, over all connections
+	failure  atomic.Pointer[error] // the result of the last request
 }
 
 // Blob returns the blob with the given digest and size. It sends no request.
@@ -64,11 +65,23 @@ func (b *Blob) open(r *blobReader) (io.ReadCloser, error) {
 func (b *Blob) retry(ctx context.Context, try func() error) error {
 	for {
 		before := b.received.Load()
-		err := retry(ctx, blobPatience, try)
+		err := retry(ctx, blobPatience, func() error {
+			err := try()
+			b.failure.Store(&err)
+			return err
+		})
 		if !errors.Is(err, ErrUnavailable) || b.received.Load() == before {
 			return err
 		}
 	}
+}
+
+// WhySilent says why no bytes arrive. A request that hangs has no error yet.
+func (b *Blob) WhySilent() string {
+	if err := b.failure.Load(); err != nil && *err != nil {
+		return b.wrap(*err).Error()
+	}
+	return b.remote.base.Host + " sends no data"
 }
 
 // wrap turns an error into a sentence for the user.

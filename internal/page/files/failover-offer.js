@@ -1,11 +1,11 @@
 // @ts-check
 // Offers a second replica of the models that only one node has. The node decides which models go where.
-import { h, ask, plural, size, table, tag } from './parts.js';
+import { h, ask, plural, size, sum, table, tag } from './parts.js';
 import { call, may } from './feed.js';
 import { loaded, reload } from './loaded.js';
 
 /**
- * @typedef {{model: string, from: string, to: string, size: number}} Copy
+ * @typedef {{model: string, from: string, to: string, size: number, model_size?: number, shares_with?: string}} Copy
  * @typedef {{copies: Copy[], size: number, skipped: {model: string, why: string}[], warnings?: string[]}} Offer
  */
 
@@ -25,8 +25,15 @@ async function accept(offer) {
   ].filter(Boolean).join(' ');
 }
 
-/** @type {(c: Copy) => HTMLElement} */
-const row = c => h('tr', {}, h('th', { scope: 'row' }, tag(c.model)), h('td', {}, `${c.from} to ${c.to}`), h('td', { class: 'num' }, size(c.size)));
+/** Returns one row for all names that share their weights. @type {(copies: Copy[]) => HTMLElement[]} */
+const rows = copies => copies.filter(c => !c.shares_with).map(first => {
+  const group = copies.filter(c => c === first || c.shares_with === first.model);
+  const total = sum(group, (/** @type {Copy} */ c) => c.size), whole = first.model_size ?? 0;
+  return h('tr', {},
+    h('th', { scope: 'row' }, group.map(c => tag(c.model)).join(', ')),
+    h('td', {}, `${first.from} to ${first.to}`),
+    h('td', { class: 'num' }, size(total), total < whole / 2 && ` of ${size(whole)} (the rest is shared or already there)`));
+});
 
 /** @type {(offer: Offer) => void} */
 const confirm = offer => ask({
@@ -35,7 +42,7 @@ const confirm = offer => ask({
   same: 'ollamamax failover',
   text: [
     'With a second replica, a model survives the failure of its node. The originals stay where they are.',
-    table('', [['Model'], ['Nodes'], ['Size', 'num']], offer.copies.map(row)),
+    table('', [['Model'], ['Nodes'], ['Size', 'num']], rows(offer.copies)),
     ...(offer.warnings ?? []).map(warning => `Warning: ${warning}.`),
     offer.skipped.length > 0 && `This leaves out ${plural(offer.skipped.length, 'model')}. The command below says why.`,
   ],

@@ -19,11 +19,11 @@ export const sizeOf = m => Math.max(0, ...holders(m).map(r => r.size));
 export const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
 
 /**
- * Returns the transfer that brings a model to a node.
+ * Returns the transfer that brings a model to a node. One that has failed brings nothing.
  * @param {{name: string}} m
  * @param {{name: string}} n
  */
 export function coming(m, n) {
-  const transfers = /** @type {{node: string, model: string, size: number, have: number}[]} */ (now.transfers);
-  return transfers.find(t => t.node === n.name && tag(t.model) === tag(m.name));
+  const transfers = /** @type {{node: string, model: string, size: number, have: number, state: string}[]} */ (now.transfers);
+  return transfers.find(t => t.node === n.name && tag(t.model) === tag(m.name) && t.state !== 'failed');
 }

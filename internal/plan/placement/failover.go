@@ -29,6 +29,8 @@ type Copy struct {
 	Model    cluster.Model
 	From, To *cluster.Node
 	Size     int64 // the bytes that To lacks, after the earlier copies of the offer
+	// SharesWith is the canonical name of the first copy in the offer that brings the same weights to the same node; "" for that one.
+	SharesWith string
 }
 
 // Skipped is a model that an offer leaves without failover.
@@ -85,9 +87,18 @@ func OfferFailover(cfg Config, in Input, request OfferRequest) (offer Offer) {
 			continue
 		}
 		o.count(next)
-		offer.Copies = append(offer.Copies, next)
+		offer.add(next)
 	}
 	return offer
+}
+
+// add appends a copy, and links it to an earlier one that brings the same weights.
+func (o *Offer) add(next Copy) {
+	isTwin := func(c Copy) bool { return c.To == next.To && c.Model.Blob != "" && c.Model.Blob == next.Model.Blob }
+	if i := slices.IndexFunc(o.Copies, isTwin); i >= 0 {
+		next.SharesWith = cluster.CanonicalModel(o.Copies[i].Model.Name)
+	}
+	o.Copies = append(o.Copies, next)
 }
 
 // offerer makes one offer.
@@ -158,7 +169,13 @@ func (o *offerer) copyOf(model string) (best Copy, whyNot string) {
 		}
 	}
 
-	for _, c := range pick(all, desired) {
+	// Names that share their weights go to the same node, so that the weights are copied once.
+	lacksWeights := func(c *candidate) bool {
+		return c.refusal != "" || source.Model.Blob == "" || !o.coming[blobOnNode{c.node.ID, source.Model.Blob}]
+	}
+	preferred := slices.DeleteFunc(slices.Clone(all), lacksWeights)
+
+	for _, c := range append(preferred, pick(all, desired)...) {
 		if c.node != source.Node {
 			return o.copyTo(c.node, source), ""
 		}
@@ -175,10 +192,18 @@ func (o *offerer) whyPlacementStands(model string, desired cluster.Desired) stri
 		return "its placement asks for one replica, which `ollamamax place MODEL --replicas 2` changes"
 	}
 
+	var states []string
+	for _, c := range o.in.View.Copies(model) {
+		states = append(states, c.Describe())
+	}
+	if len(states) > 0 {
+		return strings.Join(states, "; ")
+	}
+
 	chosen, all := o.choose(model, desired)
 	for _, c := range o.withoutDeleted(model, desired, chosen) {
 		if c.holding != holdsModel {
-			return "it is already being copied to " + c.node.Name
+			return "it is to be copied to " + c.node.Name + ", which has not begun yet"
 		}
 	}
 	return refusalsText(all)
