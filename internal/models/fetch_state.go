@@ -81,7 +81,8 @@ func (m *Models) bytesLeft(j *job) int64 {
 // its turn or a file is verified.
 func (m *Models) obstacleOf(j *job) supply.Obstacle {
 	m.mu.Lock()
-	started, hasManifest, supplies := j.started, j.manifest != nil, j.supplies
+	lacksManifest := j.started && j.manifest == nil
+	supplies := j.supplies
 	m.mu.Unlock()
 
 	if _, isReady := m.deps.EngineModels(); !isReady && !m.hasLlamaServer() {
@@ -93,7 +94,7 @@ func (m *Models) obstacleOf(j *job) supply.Obstacle {
 		}
 		return supply.Obstacle{}
 	}
-	if started && !hasManifest {
+	if lacksManifest {
 		return supply.Retrying("the model's manifest has not arrived")
 	}
 

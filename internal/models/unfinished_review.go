@@ -44,11 +44,15 @@ func (m *Models) noteEnded(j *job, err error, wasStopped bool) {
 
 func (m *Models) recordAttempt(j *job, change func(*unfinishedFetch)) {
 	m.mu.Lock()
-	isPlanned, version := j.isPlanned, j.version
+	isPlanned := j.isPlanned
+	version := j.version
 	m.mu.Unlock()
 
 	m.unfinished.update(j.target, func(u *unfinishedFetch) {
-		u.Name, u.Digest, u.Version, u.At = j.request.Name, j.digest, version, time.Now()
+		u.Name = j.request.Name
+		u.Digest = j.digest
+		u.Version = version
+		u.At = time.Now()
 		u.Fate = resumable
 		if isPlanned {
 			u.Fate = awaited

@@ -27,7 +27,8 @@ func (x *Supplier) Obstacle(digest string) Obstacle {
 		x.mu.Unlock()
 		return Obstacle{}
 	}
-	download, failure := s.download, s.failure
+	download := s.download
+	failure := s.failure
 	x.mu.Unlock()
 
 	if download != nil {
