@@ -26,6 +26,7 @@ func TestModelsAreMaintainedInTheWebUI(t *testing.T) {
 		}
 	})
 	routes.HandleFunc("POST /slow", func(http.ResponseWriter, *http.Request) { registry.Set(registrytest.Faults{BytesPerSecond: 20_000}) })
+	routes.HandleFunc("POST /hang", func(http.ResponseWriter, *http.Request) { registry.Set(registrytest.Faults{StallAfter: 100_000}) })
 	routes.HandleFunc("POST /fast", func(http.ResponseWriter, *http.Request) { registry.Set(registrytest.Faults{}) })
 	mirror := httptest.NewServer(routes)
 	t.Cleanup(mirror.Close)

@@ -111,11 +111,14 @@ async function choose() {
 
 async function cancel() {
   await post(registry + '/publish/mistake/b/1')
-  await post(registry + '/slow')
+  await post(registry + '/hang')
   await pull('ollama run mistake')
   await text(/Pulling: \d+ % of 2\.4 MB/, row('mistake'))
+  await expect(row('mistake')).toContainText(/Retrying on \w+: .* sends no data/, { timeout: 30_000 })
+  await check('stalled')
   await button('Cancel the pull of mistake').click()
   await button('Stop the pull').click()
+  await text('Cancelled the pull of mistake. The downloaded part is kept for a day')
   await row('mistake').waitFor({ state: 'detached' })
   assert.deepEqual((await get('/api/v1/transfers')).transfers, [])
   await post(registry + '/fast')

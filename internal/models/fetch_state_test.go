@@ -4,11 +4,14 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -114,4 +117,24 @@ func (n *member) awaitFailure() {
 		time.Sleep(100 * time.Millisecond)
 	}
 	n.g.t.Fatal("got no failed copy, want one")
+}
+
+func TestARepairWithoutItsRegistrySaysWhy(t *testing.T) {
+	weights := random(1, 1<<20)
+	withDownload(t, weights, func(t *testing.T, n *member, r *registrytest.Registry, req FetchRequest) {
+		req.isForUser = true
+		must(t, n.Fetch(t.Context(), req, nil))
+		flip(t, filepath.Join(n.folder, "blobs", "sha256-"+manifest.DigestOf(weights)), 1000)
+		r.Set(registrytest.Faults{Status: 502})
+
+		ctx, leave := context.WithTimeout(t.Context(), 30*time.Second)
+		defer leave()
+		var last string
+		_, _ = n.Repair(ctx, "m", func(p api.Progress) error { last = p.Status; return nil })
+
+		reported, _ := n.g.view(n.id).CopyTo(n.id, "m")
+		if !strings.Contains(last, "502") || reported.State != cluster.CopyRetrying {
+			t.Errorf("got the status %q and the state %q, want the registry's error and retrying", last, reported.State)
+		}
+	})
 }

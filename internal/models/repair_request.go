@@ -12,7 +12,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
-	"github.com/ollamamax/ollamamax/internal/models/supply"
 )
 
 // repairRequest is one call of Repair. keepRepairing serves it, so that only one repair runs at a time.
@@ -34,7 +33,6 @@ type repairRequest struct {
 // repairStep is what a repair is doing now.
 type repairStep struct {
 	status    string
-	blobs     []manifest.Blob
 	total     int64
 	completed func() int64
 }
@@ -49,7 +47,6 @@ func (m *Models) Repair(ctx context.Context, name string, progress func(api.Prog
 	r := &repairRequest{m: m, name: name, hasLeft: ctx.Err, isIntact: map[string]bool{}, done: make(chan struct{})}
 	r.begin("waiting for its turn", nil, func() int64 { return 0 })
 
-	var watch stallWatch
 	for queue := m.repairs.requests; ; {
 		select {
 		case queue <- r:
@@ -59,7 +56,7 @@ func (m *Models) Repair(ctx context.Context, name string, progress func(api.Prog
 		case <-ctx.Done():
 			return api.Repaired{}, context.Cause(ctx)
 		case <-time.After(progressEvery):
-			if err := progress(r.progress(&watch)); err != nil {
+			if err := progress(r.progress()); err != nil {
 				return api.Repaired{}, err
 			}
 		}
@@ -67,22 +64,20 @@ func (m *Models) Repair(ctx context.Context, name string, progress func(api.Prog
 }
 
 // progress returns how far the repair is. If a download stands still, the status says why.
-func (r *repairRequest) progress(watch *stallWatch) api.Progress {
+func (r *repairRequest) progress() api.Progress {
 	step := r.step.Load()
 	p := api.Progress{Status: step.status, Total: step.total, Completed: step.completed()}
 
-	var obstacle supply.Obstacle
-	for _, b := range step.blobs {
-		obstacle = cmp.Or(obstacle, r.m.supplier.Obstacle(b.Digest))
-	}
-	if reason := watch.observe(p.Total-p.Completed, obstacle).Reason; reason != "" {
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	if reason := r.m.repairs.obstacle.Reason; reason != "" {
 		p.Status += ": " + reason
 	}
 	return p
 }
 
 func (r *repairRequest) begin(status string, blobs []manifest.Blob, completed func() int64) {
-	step := &repairStep{status: status, blobs: blobs, completed: completed}
+	step := &repairStep{status: status, completed: completed}
 	for _, b := range blobs {
 		step.total = addSize(step.total, b.Size)
 	}

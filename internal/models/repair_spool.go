@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
@@ -57,14 +58,8 @@ func (m *Models) originsForRepair(plan repairPlan, b manifest.Blob, requested st
 func (m *Models) fetchIntactBlob(ctx context.Context, b manifest.Blob, origins []supply.Origin) error {
 	var errs []error
 	for _, origin := range origins {
-		var err error
 		s, done := m.supplier.Get(b, origin)
-		select {
-		case <-s.Done():
-			err = s.Err()
-		case <-ctx.Done():
-			err = context.Cause(ctx)
-		}
+		err := m.awaitIntactBlob(ctx, s)
 		done()
 
 		if err == nil || ctx.Err() != nil {
@@ -73,6 +68,29 @@ func (m *Models) fetchIntactBlob(ctx context.Context, b manifest.Blob, origins [
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// awaitIntactBlob returns when the download for a repair has ended. If it stands still meanwhile, the node reports why.
+func (m *Models) awaitIntactBlob(ctx context.Context, s *supply.Supply) error {
+	report := func(obstacle supply.Obstacle) {
+		m.mu.Lock()
+		m.repairs.obstacle = obstacle
+		m.mu.Unlock()
+		m.publishSoon()
+	}
+	defer report(supply.Obstacle{})
+
+	var watch stallWatch
+	for {
+		select {
+		case <-s.Done():
+			return s.Err()
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		case <-time.After(watchEvery):
+			report(watch.observe(s.Blob.Size-m.spool.Received(s.Blob.Digest), m.supplier.Obstacle(s.Blob.Digest)))
+		}
+	}
 }
 
 // copyToSpool copies a blob of the engine's into the spool.

@@ -1,9 +1,11 @@
 package supply
 
 import (
+	"errors"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/models/exchange"
 )
 
 // Obstacle is what keeps a blob from arriving. The zero value means that nothing does.
@@ -37,7 +39,9 @@ func (x *Supplier) Obstacle(digest string) Obstacle {
 	if o := x.obstacleAtPeers(s); o != (Obstacle{}) {
 		return o
 	}
-	if failure != nil {
+
+	// It is no failure that a peer which is still downloading has nothing new.
+	if failure != nil && !errors.Is(failure, exchange.ErrNobody) {
 		return Retrying(failure.Error())
 	}
 	if locked := x.holders(digest, nil).locked; len(locked) > 0 {
@@ -64,7 +68,7 @@ func (x *Supplier) obstacleAtPeers(s *Supply) Obstacle {
 	}
 
 	// An offline node matters only if no other node can take its place.
-	if len(live.locked) > 0 {
+	if len(live.some)+len(live.locked) > 0 {
 		return Obstacle{}
 	}
 	isBlob := func(b cluster.Blob) bool { return b.Digest == s.Blob.Digest && b.State != cluster.BlobPartial }
