@@ -56,12 +56,24 @@ func (m *Models) Repair(ctx context.Context, name string, progress func(api.Prog
 		case <-ctx.Done():
 			return api.Repaired{}, context.Cause(ctx)
 		case <-time.After(progressEvery):
-			step := r.step.Load()
-			if err := progress(api.Progress{Status: step.status, Total: step.total, Completed: step.completed()}); err != nil {
+			if err := progress(r.progress()); err != nil {
 				return api.Repaired{}, err
 			}
 		}
 	}
+}
+
+// progress returns how far the repair is. If a download stands still, the status says why.
+func (r *repairRequest) progress() api.Progress {
+	step := r.step.Load()
+	p := api.Progress{Status: step.status, Total: step.total, Completed: step.completed()}
+
+	r.m.mu.Lock()
+	defer r.m.mu.Unlock()
+	if reason := r.m.repairs.obstacle.Reason; reason != "" {
+		p.Status += ": " + reason
+	}
+	return p
 }
 
 func (r *repairRequest) begin(status string, blobs []manifest.Blob, completed func() int64) {
