@@ -33,6 +33,7 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 		"POST /api/v1/models/m/download": `{"status":"success"}`,
 		"DELETE /api/v1/models/m":        `{"kept":["n1"]}`,
 		"POST /api/generate":             `{"done":true,"still_loaded":["n1/vllm"]}`,
+		"GET /api/v1/nodes/n3":           `{"name":"n3","condition":"dead","state":"drained"}`,
 		"POST /api/v1/nodes/n3/undrain":  `{"name":"n3","condition":"dead","state":"drained"}`,
 		"POST /api/v1/engines":           `{"node":"n1","engine":{"kind":"llama-server","name":"l"},"models":["/opt/m.gguf:latest"]}`,
 	})

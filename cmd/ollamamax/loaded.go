@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 func psCommand() *cobra.Command {
@@ -141,24 +143,64 @@ func stopCommand() *cobra.Command {
 // unloadModel sends a request with keep_alive 0, which is how Ollama's API unloads a model.
 func unloadModel(ctx context.Context, c *api.Client, args []string) (string, error) {
 	var response struct {
+		Model        string   `json:"model"`
 		StillLoaded  []string `json:"still_loaded"`
 		UsedByOthers bool     `json:"used_by_others"`
 	}
 	err := c.Call(ctx, http.MethodPost, dialect.GenerateRoute, map[string]any{"model": args[0], "keep_alive": 0}, &response)
+	if err != nil {
+		return "", err
+	}
+
 	if response.UsedByOthers {
 		const text = "%s is still loaded on %s, because others may be using it. An operator can unload it."
-		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
+		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), nil
 	}
 	if len(response.StillLoaded) > 0 {
 		const text = "%s is still loaded on %s, because only Ollama can unload a model on request. To free that memory, stop the engine."
-		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), err
+		return fmt.Sprintf(text, args[0], strings.Join(response.StillLoaded, ", ")), nil
 	}
 
-	if err == nil && isPreloaded(ctx, c, args[0]) {
-		const text = "unloaded %s, but it is preloaded and will load again. To prevent that, run `ollamamax place %s --preload=false`."
-		return fmt.Sprintf(text, args[0], cluster.Quote(runtime.GOOS, args[0])), nil
+	// If the name is an alias, the response names the model behind it.
+	model := cmp.Or(response.Model, args[0])
+	if isPreloaded(ctx, c, model) {
+		const text = "%s is preloaded, so it loads again after each unload. To prevent that, run `ollamamax place %s --preload=false`."
+		return fmt.Sprintf(text, args[0], cluster.Quote(runtime.GOOS, model)), nil
 	}
-	return "unloaded " + args[0], err
+	if engines := awaitUnload(ctx, c, model); len(engines) > 0 {
+		const text = "%s is still loaded on %s. Ollama unloads a model only when its running responses have finished: see `ollamamax ps`."
+		return fmt.Sprintf(text, args[0], strings.Join(engines, ", ")), nil
+	}
+	return "unloaded " + args[0], nil
+}
+
+// awaitUnload gives the Ollamas a moment to unload a model, and returns the names of those that still have it loaded. Ollama confirms an
+// unload before it has happened.
+func awaitUnload(ctx context.Context, c *api.Client, model string) []string {
+	const patience = 3 * time.Second
+	for began := time.Now(); ; {
+		engines := loadedOn(ctx, c, model)
+		if len(engines) == 0 || time.Since(began) > patience || !periodic.Sleep(ctx, 200*time.Millisecond) {
+			return engines
+		}
+	}
+}
+
+// loadedOn returns the names of the online engines that have any version of a model loaded. After an error it returns none.
+func loadedOn(ctx context.Context, c *api.Client, model string) (engines []string) {
+	var list api.Nodes
+	_ = c.Get(ctx, "/api/v1/nodes", &list)
+
+	for _, n := range list.Nodes {
+		for t := range n.Targets() {
+			_, isLoaded := t.RunnerToUnload(cluster.CanonicalModel(model))
+			runsInCluster := n.Condition != cluster.Dead && !t.Standby && !t.IsFallback()
+			if isLoaded && runsInCluster {
+				engines = append(engines, t.Name())
+			}
+		}
+	}
+	return engines
 }
 
 // isPreloaded reports whether the cluster keeps a model loaded. After an error it returns false.

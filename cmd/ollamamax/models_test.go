@@ -119,7 +119,7 @@ func TestOnlyTheUserGivesUpTheLastCopyOfAModel(t *testing.T) {
 	}
 	for answer, want := range map[string][2]bool{"c\n": {true, false}, "f\n": {false, true}, "F\n": {false, true}, "s\n": {}, "yes\n": {}, "": {}} {
 		var out bytes.Buffer
-		if copies, force := askAboutLastReplicas(t.Context(), strings.NewReader(answer), &out, "only house can answer for m"); (want != [2]bool{copies, force}) || !strings.HasPrefix(out.String(), "only house can answer for m.\n") {
+		if copies, force := askAboutLastReplicas(t.Context(), strings.NewReader(answer), &out, &api.Error{Message: "only house can answer for m"}); (want != [2]bool{copies, force}) || !strings.HasPrefix(out.String(), "only house can answer for m.\n") {
 			t.Errorf("%q: copy %v, force %v, asked %q", answer, copies, force, out.String())
 		}
 	}
@@ -130,7 +130,7 @@ func TestCtrlCEndsAQuestion(t *testing.T) {
 	interrupt()
 	silent, keyboard := io.Pipe()
 	defer keyboard.Close()
-	if copies, force := askAboutLastReplicas(ctx, silent, io.Discard, "why"); copies || force {
+	if copies, force := askAboutLastReplicas(ctx, silent, io.Discard, &api.Error{Message: "why"}); copies || force {
 		t.Errorf("copy %v, force %v", copies, force)
 	}
 }

@@ -8,6 +8,9 @@ import (
 // user's own account.
 func ownedBy(string, int) bool { return true }
 
+// becomeOwnerOf does nothing, because a new file on Windows inherits the rights of its folder.
+func becomeOwnerOf(string) error { return nil }
+
 // terminalPath opens this process's console, wherever standard input comes from.
 const terminalPath = "CONIN$"
 

@@ -19,16 +19,15 @@ func recoverCommand() *cobra.Command {
 		Short: "Recover a cluster that has permanently lost its quorum",
 		Long: "Makes this node the only voter, so that the cluster accepts configuration changes again. Stop OllamaMax here first.\n" +
 			"Use it only if the other nodes are permanently lost. If one does come back, it adopts this node's state.\n" +
-			"For the service on Linux: sudo -u ollamamax ollamamax recover --data-dir /var/lib/ollamamax\n" +
-			`For the service on Windows, as administrator: ollamamax recover --data-dir $env:ProgramData\OllamaMax\data`,
+			"If the service is installed, its data is used: run this with sudo on Linux, or as administrator on Windows.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := config.Load(file)
+			cfg, err := configToRecover(file, dir)
 			if err != nil {
 				return err
 			}
-			if dir != "" {
-				cfg.Node.DataDir = input.Path(dir)
+			if err := becomeOwnerOf(cfg.Node.DataDir); err != nil {
+				return err
 			}
 			log, err := telemetry.NewLogger(cfg.Telemetry, cmd.Root().ErrOrStderr(), new(slog.LevelVar))
 			if err != nil {
@@ -48,6 +47,21 @@ func recoverCommand() *cobra.Command {
 	}
 
 	cmd.Flags().StringVar(&file, "config", "", "configuration `FILE` (YAML)")
-	cmd.Flags().StringVar(&dir, "data-dir", "", "`DIR` where OllamaMax keeps its data (default: ~/.ollamamax)")
+	cmd.Flags().StringVar(&dir, "data-dir", "", "`DIR` where OllamaMax keeps its data (default: the service's, or else ~/.ollamamax)")
 	return cmd
+}
+
+// configToRecover returns the settings of the node that the flags name, or else of the node on this machine.
+func configToRecover(file, dir string) (config.Config, error) {
+	if s := thisService(); file == "" && dir == "" && s.Installed() {
+		cfg, err := config.Load(s.Config)
+		cfg.Node.DataDir = dataDir(s, cfg)
+		return cfg, err
+	}
+
+	cfg, err := config.Load(file)
+	if dir != "" {
+		cfg.Node.DataDir = input.Path(dir)
+	}
+	return cfg, err
 }

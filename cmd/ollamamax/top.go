@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"os"
 	"slices"
 	"time"
@@ -227,13 +226,13 @@ func (t *top) press(key string) tea.Cmd {
 		}
 		n := t.status.value.Nodes[t.cursor()]
 		if key == "u" {
-			return t.drainOrUndrain(n, "undrain", undrainedText(*n))
+			return t.drainOrUndrain(n, "undrain")
 		}
 		t.pendingDrain = n
 		t.notice = "Drain " + n.Name + "? (y/n) It will get no new requests; running ones finish or move."
 	case "y":
 		if toDrain != nil {
-			return t.drainOrUndrain(toDrain, "drain", toDrain.Name+" gets no new requests; press u to undrain it")
+			return t.drainOrUndrain(toDrain, "drain")
 		}
 	}
 	return nil
@@ -266,13 +265,18 @@ func (t *top) move(rows int) {
 }
 
 // drainOrUndrain returns a command that drains or undrains a node. It never drains a node that has the only replica of a model.
-func (t *top) drainOrUndrain(n *cluster.Node, verb, successNotice string) tea.Cmd {
+func (t *top) drainOrUndrain(n *cluster.Node, verb string) tea.Cmd {
 	t.notice = "Asking the cluster to " + verb + " " + n.Name
 	return func() tea.Msg {
-		path := "/api/v1/nodes/" + url.PathEscape(string(n.ID)) + "/" + verb
-		_, err := t.client.WithToken(t.key()).Do(t.ctx, http.MethodPost, path, nil)
+		client := t.client.WithToken(t.key())
+		before := nodeBefore(t.ctx, client, string(n.ID))
+		var after cluster.Node
+		err := client.Call(t.ctx, http.MethodPost, nodePath(string(n.ID))+"/"+verb, nil, &after)
 
-		notice := successNotice
+		notice := n.Name + " gets no new requests; press u to undrain it"
+		if verb == "undrain" {
+			notice = undrainedText(before, after)
+		}
 		refusal, ok := errors.AsType[*api.Error](err)
 		modelNeedsNode := ok && (refusal.Code == api.CodeLastCopy || refusal.Code == api.CodeLastLender)
 		if modelNeedsNode {

@@ -18,6 +18,21 @@ type Error struct {
 	Message string `json:"message"` // what is wrong
 	Hint    string `json:"hint"`    // what to do
 	Origin  string `json:"origin"`  // the node that reports the error
+
+	LastReplicas *LastReplicas `json:"last_replicas,omitempty"` // only with CodeLastCopy; nodes of 0.10.0 leave it out
+}
+
+// LastReplicas are the models that only one node can serve.
+type LastReplicas struct {
+	Models  []LastReplica `json:"models"`
+	Size    int64         `json:"size"`    // bytes to copy; weights that several names share count once
+	Offline bool          `json:"offline"` // the node is offline, so nothing can be copied from it
+}
+
+// LastReplica is a model that only one node can serve.
+type LastReplica struct {
+	Name string `json:"name"`
+	Size int64  `json:"size"` // bytes
 }
 
 func (e *Error) Error() string {

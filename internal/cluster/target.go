@@ -53,12 +53,26 @@ func (e *EngineState) LoadedModel(canonical string) (Loaded, bool) {
 	return Loaded{}, false
 }
 
-// RunnerOf returns the loaded model that a request for a model would use, reload or unload. In an Ollama, that is any model with
+// RunnerOf returns the loaded model that a request for a model would use or reload. In an Ollama, that is any model with
 // the same weights.
 func (e *EngineState) RunnerOf(canonical string) (Loaded, bool) {
 	held, _ := e.Model(canonical)
 	for _, l := range e.Loaded {
 		if l.Runs(held.Blob, canonical) {
+			return l, true
+		}
+	}
+	return Loaded{}, false
+}
+
+// RunnerToUnload returns the loaded model that a request to unload a model would reach: its runner, or else an old version that was
+// loaded under its name.
+func (e *EngineState) RunnerToUnload(canonical string) (Loaded, bool) {
+	if l, found := e.RunnerOf(canonical); found {
+		return l, true
+	}
+	for _, l := range e.Loaded {
+		if CanonicalModel(l.Name) == canonical {
 			return l, true
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -23,7 +22,8 @@ func (c *Control) registerMembers(routes *catalog) {
 	routes.add("POST /api/v1/cluster/leader",
 		does("Make another voter the leader").takes(api.NodeName{}).gives(200, api.Leader{}), c.handle(c.transferLeadership))
 	routes.add("POST /api/v1/cluster/join", does("Join another cluster").takes(api.JoinRequest{}).gives(204, nil), c.handle(c.join))
-	routes.add("POST /api/v1/cluster/leave", does("Leave the cluster").gives(204, nil).withReplicaGuard(), c.guardLastReplicas(c.leave))
+	routes.add("POST /api/v1/cluster/leave", does("Leave the cluster").gives(204, nil).withReplicaGuard(),
+		c.guardLastReplicas(c.leave, leavesCluster))
 
 	routes.add("GET /api/v1/tokens", does("List the join tokens").gives(200, api.Tokens{}), c.handle(c.tokens))
 	routes.add("POST /api/v1/tokens",
@@ -33,146 +33,19 @@ func (c *Control) registerMembers(routes *catalog) {
 	remove := c.applyToNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Remove: &cluster.Remove{ID: id, Why: "removed by an operator"}}
 	})
-	routes.add("DELETE /api/v1/nodes/{node}", does("Remove a node").gives(204, nil).withReplicaGuard(), c.guardLastReplicas(remove))
+	routes.add("DELETE /api/v1/nodes/{node}", does("Remove a node").gives(204, nil).withReplicaGuard(),
+		c.guardLastReplicas(remove, leavesCluster))
 
 	drain := c.applyToNode(func(id cluster.NodeID) cluster.Command {
 		return cluster.Command{Drain: &cluster.Drain{ID: id, On: true}}
 	})
 	routes.add("POST /api/v1/nodes/{node}/drain", does("Drain a node: route no new requests to it").
-		gives(200, cluster.Node{}).withReplicaGuard(), c.guardLastReplicas(drain))
+		gives(200, cluster.Node{}).withReplicaGuard(), c.guardLastReplicas(drain, staysInCluster))
 	routes.add("POST /api/v1/nodes/{node}/undrain", does("Undrain a node").gives(200, cluster.Node{}), c.handle(c.undrain))
 	routes.add("POST /api/v1/nodes/{node}/reserve", does("Drain a node for a while, and unload the cluster's models").
 		takes(api.Reservation{}).gives(200, cluster.Node{}), c.handle(c.reserve))
 	routes.add("POST /api/v1/nodes/{node}/rename",
 		does("Rename a node").takes(api.NewName{}).gives(200, cluster.Node{}), c.handle(c.rename))
-}
-
-// guardLastReplicas wraps a handler that takes a node out of service: the node in the path, or else this node. It refuses the request
-// with 409 if that node has the only replica of a model, or if a model that is split across nodes needs its memory.
-//
-// With ?copy=true it first copies such replicas to other nodes, and responds with a stream of progress. With ?force=true it checks
-// nothing. That is also the default for a program that access.mode: trusted has let in without a key.
-func (c *Control) guardLastReplicas(next func(*http.Request) (int, any, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		v := c.deps.View()
-		state := c.deps.State()
-		id := v.Self
-		if name := r.PathValue("node"); name != "" {
-			// An unknown name passes the checks, and next reports it.
-			m, _ := state.Member(name)
-			id = m.ID
-		}
-
-		params, err := boolParams(r.URL.Query(), "force", "copy")
-		if err != nil {
-			c.failWith(w, r, err)
-			return
-		}
-		who := cluster.CallerOf(r.Context())
-		force := params["force"] || (who.Trusted && !params["copy"])
-
-		lastReplicas := v.OnlyOn(id)
-		splitModels := splitModelsNeeding(v, state, id)
-		isNeeded := len(lastReplicas) > 0 || len(splitModels) > 0
-		switch {
-		case force || !isNeeded:
-			c.handle(next)(w, r)
-		case len(lastReplicas) == 0:
-			c.fail(w, http.StatusConflict, &api.Error{
-				Code:    api.CodeLastLender,
-				Message: strings.Join(splitModels, ", ") + " cannot run without the memory that " + v.NameOrID(id) + " provides",
-				Hint:    "set engine.lend on another node first, or continue with --force",
-			})
-		case params["copy"]:
-			s := newStream(w, r)
-			err := c.evacuateBefore(next, s, id, lastReplicas)
-			c.endStream(s, err)
-		default:
-			c.fail(w, http.StatusConflict, lastReplicaError(v, id, lastReplicas, who))
-		}
-	}
-}
-
-// evacuateBefore copies models from a node to other nodes, and then calls next. It writes the progress to the stream.
-func (c *Control) evacuateBefore(next func(*http.Request) (int, any, error), s *stream, from cluster.NodeID, models []cluster.Model) error {
-	if err := c.deps.Evacuate(s.r.Context(), from, models, s.write); err != nil {
-		return err
-	}
-	if _, _, err := next(s.r); err != nil {
-		return err
-	}
-	return s.write([]byte(`{"status":"` + api.Success + `"}`))
-}
-
-// lastReplicaError tells a caller that only one node has these models, and how to continue.
-func lastReplicaError(v *cluster.View, id cluster.NodeID, models []cluster.Model, who cluster.Caller) *api.Error {
-	var names []string
-	for _, m := range models {
-		names = append(names, m.Name)
-	}
-
-	hint := "use --copy to create replicas on other nodes first, or --force to continue anyway"
-	if n := v.Node(id); n != nil && n.Condition == cluster.Dead {
-		hint = "that node is offline: start it, or use --force to continue without these models"
-	}
-	if who.Key == "" {
-		hint += ". In the API, add ?copy=true or ?force=true; access.mode: trusted skips this check"
-	}
-	return &api.Error{Code: api.CodeLastCopy, Message: "only " + v.NameOrID(id) + " can serve " + strings.Join(names, ", "), Hint: hint}
-}
-
-// withReplicaGuard adds the parameters and the response of guardLastReplicas to a route's description.
-func (o *operation) withReplicaGuard() *operation {
-	return o.givesAs(200, ndjsonType, api.Progress{}).
-		query("copy", "boolean", "First replicate the models that only this node has, and stream the progress.").
-		query("force", "boolean", "Continue even if a model needs this node.")
-}
-
-// splitModelsNeeding returns the running split models that would surely lack memory without a node. A split model is stored on its head
-// node, which also uses the memory that other nodes offer.
-func splitModelsNeeding(v *cluster.View, state *cluster.State, id cluster.NodeID) (models []string) {
-	if !offersMemory(v.Node(id)) {
-		return nil
-	}
-
-	for _, head := range v.Nodes {
-		if head.ID == id {
-			continue
-		}
-
-		var stillOffered int64
-		for _, n := range v.Nodes {
-			if n != head && n.ID != id && offersMemory(n) {
-				stillOffered += n.Lends.Total
-			}
-		}
-
-		// A total of 0 means that the size is unknown.
-		own := head.ForModels()
-		for _, m := range head.Models {
-			// This is the least that the head node will ask for. A larger default window of its Ollama may not apply to a split.
-			need := m.MemoryNeeded(min(m.Context, cluster.UsualContext))
-
-			placement, _ := state.DesiredModel(m.Name)
-			runsSplit := m.Spread != "" && !m.CannotRun
-			fitsOwnGPUs := own.Fast.Total > 0 && need <= own.Fast.Total
-			canRunAlone := placement.OrWhole || fitsOwnGPUs
-			lacksMemory := stillOffered == 0 || (own.All.Total > 0 && need > own.All.Total+stillOffered)
-			if runsSplit && !canRunAlone && lacksMemory {
-				models = append(models, m.Name)
-			}
-		}
-	}
-	return models
-}
-
-// offersMemory reports whether split models can use a node's memory now.
-func offersMemory(n *cluster.Node) bool {
-	if n == nil || n.Lends == nil {
-		return false
-	}
-	hasRPCServer := n.Lends.Version != ""
-	return hasRPCServer && n.Condition != cluster.Dead && n.State == cluster.Active
 }
 
 // applyToNode returns a handler that applies a command to the node in the path. It responds with the node, unless that was removed.

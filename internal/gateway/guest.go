@@ -77,7 +77,7 @@ func (x *exchange) guest() cluster.Guest {
 // unloadAsGuest is unload for a caller who may be a guest. An alias stands for the first of its models that the caller can unload.
 func (g *Gateway) unloadAsGuest(x *exchange, req *request) {
 	unloadsOn := func(t cluster.Target) bool {
-		loaded, _ := t.RunnerOf(req.Key())
+		loaded, _ := t.RunnerToUnload(req.Key())
 		return req.unloadsOn(t) && g.controls(x.ctx, t, loaded)
 	}
 	alias := req
@@ -119,7 +119,7 @@ func (g *Gateway) ignoreUnload(x *exchange, req *request) {
 // loadedForOthers returns the names of the engines that keep the request's model loaded, because the caller is a guest there.
 func (g *Gateway) loadedForOthers(ctx context.Context, req *request) (names []string) {
 	keeps := func(t cluster.Target) bool {
-		loaded, _ := t.RunnerOf(req.Key())
+		loaded, _ := t.RunnerToUnload(req.Key())
 		return req.unloadsOn(t) && isOllama(t.Engine) && !g.controls(ctx, t, loaded)
 	}
 

@@ -52,7 +52,7 @@ func (g *Gateway) unload(x *exchange, req *request) {
 
 // unloadsOn reports whether an engine has the request's model loaded, and would accept the request.
 func (req *request) unloadsOn(t cluster.Target) bool {
-	_, loaded := t.RunnerOf(req.Key())
+	_, loaded := t.RunnerToUnload(req.Key())
 	accepts := t.Serves() || (req.onlyUnloads() && takesUnloads(t))
 	return loaded && accepts && t.Engine.Has(req.Path)
 }

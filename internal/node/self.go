@@ -123,6 +123,7 @@ func (n *Node) describeSelf() *cluster.Node {
 	n.describeCache(self)
 	n.local.Describe(self)
 	n.local.DescribeGuests(self, n.member.State().Models)
+	n.local.RetireOldVersions(self, n.member.State().Models)
 	self.LastUsed = n.local.LastUsed()
 	self.Spare = n.spare(self)
 	n.describeSleep(self)

@@ -26,6 +26,7 @@ type runner struct {
 	directReloads        directReloads
 	// ignoresUnload says that the runner's version was replaced, and that the engine does not find it by its name.
 	ignoresUnload bool
+	retirement    retirement
 
 	prompts    checkpoint.Tracker
 	prefixDone chan struct{} // closed when the last prefix's prompt is on its way; nil before the first

@@ -9,6 +9,8 @@ import { problems, troubles } from './problems.js';
 import { lazy } from './lazy.js';
 import { preload } from './preload.js';
 import { showContact } from './contact.js';
+import { updateDepartureDialog } from './departure-dialog.js';
+import { departureNotices } from './node-service.js';
 
 const models = lazy('Models', async () => (await import('./models.js')).models, 'models.css');
 const requests = lazy('Requests', async () => (await import('./requests.js')).requests, 'requests.css');
@@ -38,12 +40,13 @@ function draw() {
   if (!me.out && !hasData()) return showContact();
   const name = me.out ? 'door' : route || 'overview', other = name !== shown;
   shown = name;
-  const kids = [me.leaving ? signedOut() : me.out ? door() : view(decodeURIComponent(rest))].flat(Infinity).filter(Boolean);
+  const kids = [me.leaving ? signedOut() : me.out ? door() : [['', 'nodes'].includes(route) && departureNotices(), view(decodeURIComponent(rest))]].flat(Infinity).filter(Boolean);
   main.className = 'v-' + name;
   const focused = document.activeElement;
   if (other) main.replaceChildren(...kids); else morphKids(main, kids);
   if (document.activeElement !== focused) focused.focus({ preventScroll: true }); // a row loses the focus when it moves in its list
   document.title = (rest && ['nodes', 'models'].includes(route) ? decodeURIComponent(rest) : title) + ' · OllamaMax';
+  updateDepartureDialog();
   showContact();
   fitNames();
   if (!me.out) preload();

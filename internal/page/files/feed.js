@@ -49,20 +49,63 @@ export async function mayGetSession(url) {
 const notResponding = () => new Error('The node is not responding. Try again in a moment.');
 
 // call sends a request to the operators' API. Its errors say what to do.
-export async function call(method, path, body, at = base, token = me.token, patience = 30000) {
+export const call = (method, path, body, at, token, patience) => send(method, path, { body, at, token, patience });
+
+/**
+ * Is call with named options. It returns the response, or the last record of a stream, however long the node works on it.
+ * @param {string} method @param {string} path
+ * @param {{body?: unknown, at?: string, token?: string, patience?: number, signal?: AbortSignal}} [options] patience: see abortOnSilence
+ * @returns {Promise<any>}
+ */
+export async function send(method, path, { body, at = base, token = me.token, patience = 30000, signal } = {}) {
   if (!await mayGetSession(at)) throw notResponding();
   const headers = {};
   if (at === home && path.startsWith('/api/v1/auth/')) headers['X-Page-Half'] = pageSecret();
   if (token) headers.Authorization = 'Bearer ' + token;
   if (body !== undefined) headers['Content-Type'] = 'application/json';
-  let answer;
-  try { answer = await realmFor(at).fetch(at + path, { method, headers, body: body === undefined ? undefined : JSON.stringify(body), signal: AbortSignal.timeout(patience) }); } catch { throw notResponding(); }
-  const text = await answer.text();
+
+  const request = new AbortController(), watching = abortOnSilence(request, at, patience);
+  signal?.addEventListener('abort', () => request.abort());
+  let response, text;
+  try {
+    signal?.throwIfAborted();
+    response = await realmFor(at).fetch(at + path, { method, headers, body: JSON.stringify(body), signal: request.signal });
+    text = await response.text();
+  } catch {
+    throw notResponding();
+  } finally {
+    clearInterval(watching);
+  }
+  return resultOf(response, text);
+}
+
+// abortOnSilence aborts a request when the feed has not shown its node alive for patience milliseconds. It returns its interval.
+// A fixed limit would cut off whatever takes long, such as a copy or a load.
+function abortOnSilence(request, at, patience) {
+  const id = at === base && now.nodes?.self;
+  let heardAt = Date.now();
+  return setInterval(() => {
+    if (now.nodes?.nodes.some(n => n.id === id && n.condition === 'alive')) heardAt = Math.max(heardAt, now.at);
+    if (Date.now() - heardAt >= patience) request.abort();
+  }, 250);
+}
+
+// resultOf returns a response's value, or throws its error. A node that has already sent the status 200 puts the error in the body.
+function resultOf(response, text) {
+  const isStream = response.headers.get('Content-Type')?.includes('ndjson');
   let value;
-  try { value = text ? JSON.parse(text) : null; } catch { value = null; }
-  if (answer.ok) return value;
-  const e = value?.error, problem = new Error(typeof e === 'string' ? e : e?.message ? e.message + (e.hint ? ': ' + e.hint : '') : `The node responded with status ${answer.status}.`);
-  throw Object.assign(problem, { status: answer.status, code: e?.code });
+  try { value = JSON.parse(isStream ? text.trimEnd().split('\n').at(-1) : text); } catch { value = null; }
+
+  const e = value?.error;
+  if (response.ok && !e) {
+    const isComplete = !isStream || value?.status === 'success' || value?.done;
+    if (!isComplete) throw new Error('The connection closed before the node had finished.');
+    return value;
+  }
+
+  const reason = typeof e === 'string' ? e : e?.message || `The node responded with status ${response.status}.`;
+  const problem = new Error(e?.hint ? `${reason}: ${e.hint}` : reason);
+  throw Object.assign(problem, { status: response.status, code: e?.code, reason, lastReplicas: e?.last_replicas });
 }
 
 // signIn uses a key, or the code with which `ollamamax ui` opened the page. Without either, it renews the session.

@@ -7,6 +7,7 @@ import { looking } from './overview.js';
 import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
 import { memorySize } from './memory-units.js';
+import { running } from './overview.js';
 import { cell } from './views.js';
 import { coming, sizeOf, typed } from './model-parts.js';
 import { button } from './forms.js';
@@ -33,7 +34,6 @@ export const offersDelete = m => may('operator') && canDelete(m) && (m.replicas.
 
 /** The names of the models that this page is loading. @type {Set<string>} */
 const loading = new Set();
-const loadTakes = 15 * 60 * 1000; // at most
 
 /** A request without a prompt loads a model, on the machine that would answer it. @type {(m: Model) => Promise<void>} */
 async function load(m) {
@@ -41,7 +41,7 @@ async function load(m) {
   loading.add(m.name);
   redraw();
   /** @type {(route: string, more: object) => Promise<unknown>} */
-  const send = (route, more) => call('POST', route, { model: m.name, ...more }, undefined, undefined, loadTakes);
+  const send = (route, more) => call('POST', route, { model: m.name, ...more });
   try {
     await send('/api/generate', { stream: false }).catch(problem => {
       if (problem.status !== 400) throw problem;
@@ -71,7 +71,9 @@ const unload = (m, fixed) => ask({
     m.wanted?.preload && 'Preloading is on for this model, so the cluster will load it again shortly.'],
   run: async () => {
     const still = (await call('POST', '/api/generate', { model: m.name, keep_alive: 0 }))?.still_loaded;
-    return `Unloading ${tag(m.name)}.` + (still ? ` It stays loaded on ${still.join(', ')}.` : '');
+    const isGenerating = running().some((/** @type {{model: string}} */ r) => tag(r.model) === tag(m.name));
+    const result = isGenerating ? `${tag(m.name)} stays loaded until its running responses have finished.` : `Unloading ${tag(m.name)}.`;
+    return result + (still ? ` It is not unloaded on ${still.join(', ')}.` : '');
   },
 });
 

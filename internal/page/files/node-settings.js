@@ -8,7 +8,7 @@ import { dead, isSingleNode } from './members.js';
 import { GiB, memorySize } from './memory-units.js';
 import { ownerRows } from './node-owner.js';
 import { quoted } from './rights.js';
-import { remove } from './views.js';
+import { remove } from './node-service.js';
 
 /** @typedef {import('./node.js').Machine} Machine */
 

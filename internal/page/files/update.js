@@ -10,7 +10,6 @@ import { call } from './feed.js';
 
 const route = '/api/v1/updates';
 const whyCreated = 'a user created it';
-const updateTakes = 5 * 60 * 1000; // at most, until all downloads have begun
 
 /** @type {(list: Update[]) => string} */
 const names = list => list.map(m => tag(m.model)).join(', ');
@@ -66,7 +65,7 @@ function offer(all) {
     ],
     run: async () => {
       const request = { models: outdated.map(m => m.model), confirmed };
-      const { models } = await call('POST', route, request, undefined, undefined, updateTakes);
+      const { models } = await call('POST', route, request);
       const begun = inState(models, 'begun');
       return [begun.length > 0 ? `Updating ${names(begun)}.` : 'No update has begun.', ...leftOut(models)].join(' ');
     },

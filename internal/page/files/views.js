@@ -1,43 +1,16 @@
 // The view Nodes, and the marks that show a model on a machine.
-import { h, size, head, table, ask, tell } from './parts.js';
-import { now, may, call } from './feed.js';
+import { h, size, head, table } from './parts.js';
+import { now, may } from './feed.js';
 import { state, answersOn, looking } from './overview.js';
 import { nodes, dead, isSingleNode } from './members.js';
 import { joinCommand } from './join.js';
 import { links } from './links.js';
 import { holders } from './engines.js';
-import { lossesWith, lossNotice, offerReplacement } from './replace-node.js';
+import { drain, remove, undrain } from './node-service.js';
 import { coming } from './model-parts.js';
 import { reserve } from './node-reserve.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
-const path = n => '/api/v1/nodes/' + encodeURIComponent(n.name);
-const pause = n => ask({ title: `Drain ${n.name}?`, text: ['The node gets no new requests. Running responses either finish there or are resumed on another node.', 'It stays in the cluster and keeps its models, and is drained until you undrain it. To free its memory for a few hours, reserve it instead.'], yes: 'Drain node', same: 'ollamamax drain ' + n.name,
-  run: () => leaves('POST', path(n) + '/drain', n, `Draining ${n.name}.`) });
-/** @param {{name: string}} n */
-export function remove(n) {
-  const losses = lossesWith(n.name);
-  ask({
-    title: `Remove ${n.name} from the cluster?`, danger: true, yes: 'Remove node', same: 'ollamamax remove ' + n.name,
-    text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.', ...losses.map(lossNotice)],
-    run: () => leaves('DELETE', path(n), n, `Removed ${n.name}.`, () => offerReplacement(n.name, losses)),
-  });
-}
-// leaves sends a request that takes a machine out of use. If only that machine has some models, it asks once more.
-async function leaves(method, route, n, done, after = () => {}) {
-  try { await call(method, route); } catch (problem) {
-    const again = query => async () => { await call(method, route + query); after(); return done; };
-    const same = `ollamamax ${method === 'DELETE' ? 'remove' : 'drain'} ${n.name}`;
-    if (problem.code === 'last_lender') return void ask({ title: `A split model needs ${n.name}`, text: [problem.message.split(': ')[0] + '.', 'If you continue, that model cannot run.'], danger: true, yes: 'Continue anyway', same: same + ' --force', run: again('?force=true') });
-    if (problem.code !== 'last_copy') throw problem;
-    return void ask(dead(n)
-      ? { title: `${n.name} has the only replica of some models`, text: problem.message, danger: true, yes: 'Continue without them', same: same + ' --force', run: again('?force=true') }
-      : { title: `${n.name} has the only replica of some models`, text: [problem.message.split(':')[0] + '.', 'They will be replicated to other nodes first, which can take a while.'], yes: 'Replicate them first', same: same + ' --copy', run: again('?copy=true') });
-  }
-  after();
-  return done;
-}
-const goOn = n => call('POST', path(n) + '/undrain').then(() => tell(`${n.name} accepts requests again.`), problem => tell(problem.message));
 // acts returns the buttons of a node. A node that is online is removed from its settings instead.
 export function acts(n, isOwnPage) {
   const isServing = n.state === 'active' && !n.reserved_until;
@@ -45,7 +18,7 @@ export function acts(n, isOwnPage) {
   return h('span', { class: 'row end' },
     !dead(n) && may('operator') && [
       isServing && n.engine && h('button', { type: 'button', class: isOwnPage && 'main', 'data-key': 'reserve', onclick: () => reserve(n) }, 'Reserve…'),
-      h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? pause(n) : goOn(n) }, isServing ? 'Drain' : resume),
+      h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? drain(n) : undrain(n) }, isServing ? 'Drain' : resume),
     ],
     dead(n) && may('administrator') && !isSingleNode() && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'),
     isOwnPage && may('administrator') && h('a', { class: 'button', href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'));

@@ -1,0 +1,100 @@
+package main
+
+import (
+	"bytes"
+	"context"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+// limitBandwidth makes the copy of a library's model take about seven seconds.
+func limitBandwidth(s *clustertest.Setup) { s.Config.Models.Bandwidth = 64 << 10 }
+
+func TestDrainAndUndrainSayWhatTheyHaveChanged(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(2)[0]
+		command(t, a, "undrain b", 0, "b was not drained, so nothing has changed")
+		command(t, a, "drain b", 0, "draining b")
+		command(t, a, "drain b", 0, "b was already drained")
+		command(t, a, "drain b --for 1h", 0, "b is reserved for 1h", "It is also drained")
+		command(t, a, "undrain b", 0, "b accepts requests again")
+		command(t, a, "drain b --for 1h", 0, "To end this early")
+		command(t, a, "undrain b", 0, "b accepts requests again")
+	})
+}
+
+func TestNoCopyIsOfferedFromAnOfflineNode(t *testing.T) {
+	var out bytes.Buffer
+	refusal := &api.Error{Message: "only b can serve m", LastReplicas: &api.LastReplicas{Size: 5e9, Offline: true}}
+	replicate, force := askAboutLastReplicas(t.Context(), strings.NewReader("c\n"), &out, refusal)
+	if got := out.String(); replicate || force || strings.Contains(got, "(c)") || !strings.Contains(got, "offline") {
+		t.Errorf("got copy %t and force %t after %q, want neither, and no offer of a copy", replicate, force, got)
+	}
+
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.c, "m", 1)
+		l.c.PowerOff()
+		time.Sleep(time.Minute)
+		command(l.t, l.a, "remove c --copy", 1, "only c can serve m", "that node is offline")
+		l.wantNoCopy("m")
+	})
+}
+
+func (l *library) wantNoCopy(model string) {
+	l.t.Helper()
+	time.Sleep(time.Minute)
+	for _, c := range l.a.View().Copies(model) {
+		l.t.Errorf("got %q, want no copy of %s", c.Describe(), model)
+	}
+}
+
+func TestARemovalCopiesWhatItCanAndNamesWhatItCannot(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.a, "first", 1)
+		l.addAsUser(l.b, "first", 2)
+		l.addAsUser(l.c, "first", 3)
+		l.addAsUser(l.c, "second", 4)
+
+		command(l.t, l.a, "remove c --copy", 1, "replicate first", "the node is left as it was", "--force")
+		if l.a.View().Find("c") == nil || len(l.a.View().Holders("second")) != 2 {
+			l.t.Errorf("got these holders of second: %v, want c and another node", l.a.View().Holders("second"))
+		}
+	})
+}
+
+func TestADrainSaysWhyItsCopyMakesNoProgress(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.c, "m", 1)
+		ctx, cancel := context.WithTimeout(l.t.Context(), 33*time.Second)
+		defer cancel()
+		time.AfterFunc(3*time.Second, l.c.PowerOff)
+
+		var said strings.Builder
+		_ = l.a.API().Stream(ctx, "POST", "/api/v1/nodes/c/drain?copy=true", nil, func(record []byte) error {
+			_, err := said.Write(record)
+			return err
+		})
+		if got := said.String(); !strings.Contains(got, "is being retried: ") || strings.Contains(got, "success") {
+			l.t.Errorf("got these records in the 30 s after the source has failed, want the reason:\n%s", got)
+		}
+	}, limitBandwidth)
+}
+
+func TestARemovalWithoutItsModelsStopsTheirCopies(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.addAsUser(l.c, "m", 1)
+		ctx, cancel := context.WithTimeout(l.t.Context(), 3*time.Second)
+		defer cancel()
+		l.a.AskContext(ctx, "DELETE", "/api/v1/nodes/c?copy=true", "")
+		if len(l.a.View().Copies("m")) != 1 {
+			l.t.Fatalf("got the copies %v after the client has left, want one", l.a.View().Copies("m"))
+		}
+
+		command(l.t, l.a, "remove c --force", 0, "removed c")
+		l.wantNoCopy("m")
+	}, limitBandwidth)
+}

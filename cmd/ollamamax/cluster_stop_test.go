@@ -1,0 +1,94 @@
+package main
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/clustertest"
+)
+
+func asOllama040(s *clustertest.Setup) { s.Engine.UnloadsReplaced = true }
+
+func TestStopSaysThatAModelIsStillGenerating(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.TokenGap = time.Second })[0]
+		ended := make(chan clustertest.Response)
+		go func() {
+			ended <- a.Ask("POST", "/api/generate", `{"model":"m","prompt":"hi","options":{"num_predict":15}}`)
+		}()
+		time.Sleep(3 * time.Second)
+
+		command(t, a, "stop m", 0, "m is still loaded on a", "running responses")
+		<-ended
+		c.Load("m", a)
+		command(t, a, "stop m", 0, "unloaded m")
+	})
+}
+
+// wantLoaded requires that b has exactly these versions loaded after a minute.
+func (l *library) wantLoaded(digests ...string) {
+	l.t.Helper()
+	time.Sleep(time.Minute)
+
+	var got []string
+	for _, loaded := range l.b.View().SelfNode().Loaded {
+		got = append(got, loaded.Digest)
+	}
+	if !slices.Equal(got, digests) {
+		l.t.Errorf("b has loaded %.8s, want %.8s", got, digests)
+	}
+}
+
+// loadBothVersions leaves two versions of m loaded on b for ever, and returns the digest of the new one.
+func (l *library) loadBothVersions() (digest string) {
+	const pin = `{"model":"m","keep_alive":-1}`
+	l.publish("m", 1)
+	command(l.t, l.a, "pull m --nodes b", 0)
+	l.a.Ask("POST", "/api/generate", pin)
+
+	digest = l.publish("m", 2)
+	command(l.t, l.a, "update", 0)
+	l.a.Ask("POST", "/api/generate", pin)
+	l.Await("both versions to be loaded", func() bool { return len(l.b.View().SelfNode().Loaded) == 2 })
+	return digest
+}
+
+func TestAnUpdateUnloadsTheOldVersionOfAPreloadedModel(t *testing.T) {
+	for name, row := range map[string]struct {
+		configured []string
+		flag       string
+	}{
+		"by its placement":     {flag: "--preload"},
+		"by the configuration": {configured: []string{"m"}, flag: "--preload=false"},
+	} {
+		t.Run(name, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				first := l.publish("m", 1)
+				command(l.t, l.a, "pull m --nodes b", 0)
+				command(l.t, l.a, "place m "+row.flag, 0)
+				l.wantLoaded(first)
+
+				second := l.publish("m", 2)
+				command(l.t, l.a, "update", 0)
+				l.wantLoaded(second)
+			}, asOllama040, func(s *clustertest.Setup) { s.Config.Models.Preload = row.configured })
+		})
+	}
+
+	t.Run("if the new version was loaded first", func(t *testing.T) {
+		simulateLibrary(t, func(l *library) {
+			second := l.loadBothVersions()
+			command(l.t, l.a, "place m --preload", 0)
+			l.wantLoaded(second)
+		}, asOllama040)
+	})
+}
+
+func TestStopUnloadsEveryVersionOfAModel(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		l.loadBothVersions()
+		command(l.t, l.a, "stop m", 0, "unloaded m")
+		l.wantLoaded()
+	}, asOllama040)
+}
