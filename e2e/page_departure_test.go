@@ -2,7 +2,6 @@ package e2e
 
 import (
 	"path/filepath"
-	"slices"
 	"testing"
 )
 
@@ -35,7 +34,7 @@ func TestTheWebUIDrainsAndRemovesANodeWithOnlyReplicas(t *testing.T) {
 			}
 
 			browseAsOwner(t, studio, "departure.mjs", "VERB="+verb, "ENGINE="+studio.engine, "LATER="+later, "FOLDER="+ofMini)
-			if holders := heldBy(t, studio, "story"); !slices.Contains(holders, "studio") {
+			if holders := heldBy(t, studio, "story"); holders["studio"] == "" {
 				t.Errorf("story is on %v, want it on studio", holders)
 			}
 		})

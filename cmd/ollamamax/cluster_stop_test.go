@@ -13,6 +13,7 @@ func asOllama040(s *clustertest.Setup) { s.Engine.UnloadsReplaced = true }
 func TestStopSaysThatAModelIsStillGenerating(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.TokenGap = time.Second })[0]
+		command(t, a, "config set schedule.aliases.best m", 0)
 		ended := make(chan clustertest.Response)
 		go func() {
 			ended <- a.Ask("POST", "/api/generate", `{"model":"m","prompt":"hi","options":{"num_predict":15}}`)
@@ -20,6 +21,7 @@ func TestStopSaysThatAModelIsStillGenerating(t *testing.T) {
 		time.Sleep(3 * time.Second)
 
 		command(t, a, "stop m", 0, "m is still loaded on a", "running responses")
+		command(t, a, "stop best", 0, "best is still loaded on a")
 		<-ended
 		c.Load("m", a)
 		command(t, a, "stop m", 0, "unloaded m")

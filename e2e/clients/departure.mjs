@@ -61,7 +61,7 @@ async function aCopyFails() {
   await check('question')
 
   await button(/^Copy [\d.]+ kB first$/).click()
-  await expect(dialog().getByRole('alert')).toContainText('replicate coder:latest to studio: ')
+  await expect(dialog().getByRole('alert')).toContainText(/^replicate \w+:latest to studio: .*stopped.*; also not copied: \w+/)
   await expect(dialog().getByRole('heading')).toHaveText(`mini has not been ${past}`)
   await assertAbsent(page.getByText(success), 'a failure is reported as a success')
   await expect(button(verb + ' anyway')).toBeVisible()
@@ -80,7 +80,7 @@ async function theTabIsClosed() {
   await setInstallFault('freeze')
   await button(/^Try again$|^Copy .* first$/).click()
   await sees('Copying the models of mini')
-  await button('Hide').click()
+  await button('Run in background').click()
   await sees('Keep this tab open.')
 
   await page.close()

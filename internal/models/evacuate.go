@@ -1,10 +1,12 @@
 package models
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -16,30 +18,32 @@ import (
 // Evacuate copies each of the held models from a node to one other node, and returns when the new replicas are complete. It reports
 // progress as Pull does. The cluster keeps these replicas, whatever happens to the node.
 //
-// A model that cannot be copied does not hold back the others, because the user may choose to go on without it. The error names each.
+// A model that cannot be copied does not hold back the others, because the user may choose to go on without it. The error names all such
+// models, and has the reason of the first.
 func (m *Models) Evacuate(ctx context.Context, from cluster.NodeID, held []cluster.Model, to func(record []byte) error) error {
-	var failures error
-	for i, model := range held {
+	var firstErr error
+	var failed []string
+	for _, model := range held {
 		err := m.evacuate(ctx, from, model, to)
 		if err == nil {
 			continue
 		}
-
-		if failures == nil {
-			failures = err
-		} else {
-			failures = fmt.Errorf("%w; %w", failures, err)
-		}
-		if ctx.Err() != nil || i == len(held)-1 {
-			break
+		if ctx.Err() != nil || len(held) == 1 {
+			return err
 		}
 
-		// The remaining copies may take long, so the client learns of this failure now.
+		// The remaining copies may take long, so the client learns each reason at once.
 		if clientErr := to(statusRecord(err.Error())); clientErr != nil {
 			return clientErr
 		}
+		firstErr = cmp.Or(firstErr, err)
+		failed = append(failed, model.Name)
 	}
-	return failures
+
+	if len(failed) > 1 {
+		return fmt.Errorf("%w; also not copied: %s", firstErr, strings.Join(failed[1:], ", "))
+	}
+	return firstErr
 }
 
 func (m *Models) evacuate(ctx context.Context, from cluster.NodeID, model cluster.Model, to func(record []byte) error) error {

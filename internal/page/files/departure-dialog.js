@@ -1,7 +1,6 @@
 // @ts-check
 // The dialog of a departure. It lists the models that only the node has, and stays open while they are copied.
 import { h, code, morphKids, size, table, tag, tell } from './parts.js';
-import { button } from './forms.js';
 import { copiesOf, otherHolder, verbs } from './departure.js';
 
 /** @typedef {import('./departure.js').Departure} Departure */
@@ -29,12 +28,12 @@ export function updateDepartureDialog() {
 
 /** @type {(d: Departure) => void} */
 function draw(d) {
-  const columns = [['Model'], ['Size', 'num'], ...d.stage === 'asking' ? [] : [['Copy']]];
+  const columns = [['Model'], ['Size', 'num'], ...d.stage === 'asking' ? [] : [['Progress']]];
   const flag = d.last.offline || d.stage === 'ending' ? '--force' : '--copy';
   morphKids(title, [new Text(headingOf(d))]);
   morphKids(content, [
-    h('p', {}, explanation(d)),
     d.stage === 'failed' && h('p', { class: 'problem', role: 'alert', 'data-key': 'problem' }, code(d.problem)),
+    h('p', { 'data-key': 'explanation' }, explanation(d)),
     d.last.models.length > 0 && table('', columns, d.last.models.map(m => row(d, m))),
     h('p', { class: 'same', 'data-key': 'same' }, 'Equivalent command: ', h('code', {}, `ollamamax ${d.verb} ${d.node.name} ${flag}`)),
     h('div', { class: 'row end', 'data-key': 'buttons' }, buttons(d)),
@@ -53,7 +52,7 @@ function explanation({ stage, node, verb, last }) {
   const { past } = verbs[verb];
   const without = verb === 'drain' ? `unavailable until you undrain ${node.name}` : 'no longer available in the cluster';
   if (last.offline) return `${node.name} is offline, so nothing can be copied from it. Start it, or go on without these models.`;
-  if (stage === 'asking') return `Copy them to other nodes first, or go on without them. They are then ${without}.`;
+  if (stage === 'asking') return `Copy them to other nodes first, or go on without them. If you go on, they are ${without}.`;
   if (stage === 'copying') return `${node.name} is ${past} when all copies are complete. Keep this tab open until then.`;
   return `If you go on, the models that were not copied are ${without}.`;
 }
@@ -76,7 +75,7 @@ function copyState(d, model) {
   const copy = copies.find(t => t.state !== 'failed') ?? copies[0];
   if (!copy) return d.stage === 'copying' ? 'Waiting' : 'Not copied';
 
-  // The error of a failed departure has the reason already.
+  // The error of a failed departure has one of the reasons already.
   const reason = d.stage !== 'failed' && copy.reason;
   const percent = copy.size > 0 ? Math.floor(100 * copy.have / copy.size) : 0;
   const bar = h('span', { class: 'cell part' }, h('i', {}, h('i', { css: { width: percent + '%' } })), h('span', { class: 'num' }, `${percent} %`));
@@ -88,12 +87,17 @@ function buttons(d) {
   /** @type {(key: string, label: string, onclick: () => unknown, cls?: string) => HTMLElement} */
   const keyed = (key, label, onclick, cls) => h('button', { type: 'button', class: cls, 'data-key': key, onclick }, label);
   const anyway = keyed('anyway', `${verbs[d.verb].button} anyway`, () => d.goOnWithout(), 'danger');
-  const hide = button('Hide', () => box.close());
+  const hide = keyed('hide', 'Run in background', () => box.close());
   if (d.stage === 'ending') return [hide];
-  if (d.stage === 'copying') return [hide, keyed('stop', 'Stop copying', () => stop(d)), anyway];
 
-  const copy = d.stage === 'failed' ? 'Try again' : `Copy ${d.last.size ? size(d.last.size) : 'them'} first`;
-  return [keyed('cancel', 'Cancel', () => d.end()), anyway, !d.last.offline && keyed('copy', copy, () => d.copyFirst(), 'main')];
+  // A double click on the button that begins the copies must land on a harmless one.
+  if (d.stage === 'copying') return [keyed('stop', 'Stop copying', () => stop(d)), anyway, hide];
+
+  // After a failure, the cluster would go on trying by itself.
+  const hasFailed = d.stage === 'failed';
+  const cancel = keyed('cancel', 'Cancel', () => hasFailed ? stop(d) : d.end());
+  const copy = hasFailed ? 'Try again' : `Copy ${d.last.size ? size(d.last.size) : 'them'} first`;
+  return [cancel, anyway, !d.last.offline && keyed('copy', copy, () => d.copyFirst(), 'main')];
 }
 
 /** @type {(d: Departure) => Promise<void>} */

@@ -9,7 +9,7 @@ import { isSingleNode, nodes } from './members.js';
 import { path } from './model-parts.js';
 
 /**
- * @typedef {{id: string, name: string, state: string, condition: string}} Node
+ * @typedef {{id: string, name: string, state?: string, condition: string}} Node
  * @typedef {'drain' | 'remove'} Verb
  * @typedef {{models: {name: string, size: number}[], size: number, offline: boolean}} LastReplicas
  * @typedef {Error & {code?: string, reason?: string, lastReplicas?: LastReplicas}} Problem

@@ -104,7 +104,7 @@ function ofAnotherTab(n, verb) {
   return [
     sign('look'),
     h('p', {}, h('b', {}, `${n.name} has not been ${verbs[verb].past}. `),
-      'Its models were to be copied first. If the tab that began this is closed, it does not finish by itself.',
+      'That happens after its models have been copied, but only if the tab that asked for it is still open.',
       copies.map(t => ` ${tag(t.model)} is still being copied to ${t.node}.`)),
     h('span', { class: 'row' },
       button('Continue…', () => (verb === 'drain' ? drain : remove)(n)),
