@@ -70,16 +70,28 @@ async function aCopyFails() {
 
 async function aDrainGoesOnWithoutTheModels() {
   await button('Drain anyway').click()
-  await sees('is drained.')
+  await expect(page.getByRole('heading', { level: 1 })).toContainText('is drained.')
   await page.getByRole('button', { name: 'Undrain' }).click()
   await sees('mini accepts requests again.')
   await begin('mini')
 }
 
-async function theTabIsClosed() {
+async function aCopyHangs() {
   await setInstallFault('freeze')
   await button(/^Try again$|^Copy .* first$/).click()
-  await sees('Copying the models of mini')
+  await expect(dialog().getByRole('heading')).toHaveText('Copying the models of mini')
+}
+
+async function aCopyIsStopped() {
+  await aCopyHangs()
+  await button('Stop copying').click()
+  await sees('Stopped copying the models of mini.')
+  await expect(page.locator('.unfinished')).toHaveCount(0)
+  await begin('mini')
+}
+
+async function theTabIsClosed() {
+  await aCopyHangs()
   await button('Run in background').click()
   await sees('Keep this tab open.')
 
@@ -117,7 +129,12 @@ try {
   await openTab(link)
   if (!isDrain) await anOfflineNodeOffersNoCopy()
   await aCopyFails()
-  if (isDrain) await aDrainGoesOnWithoutTheModels()
+  if (isDrain) {
+    await aDrainGoesOnWithoutTheModels()
+    await aCopyIsStopped()
+    await aCopyHangs()
+    await aDrainGoesOnWithoutTheModels()
+  }
   await theTabIsClosed()
   await aCopyTakesLong()
   assert.deepEqual(problems, [])

@@ -5,6 +5,7 @@ import (
 	"context"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -80,9 +81,12 @@ func (c *Control) evacuateBefore(next func(*http.Request) (int, any, error), s *
 
 // stopCopies stops the copies of models whose only source is about to leave the cluster.
 func (c *Control) stopCopies(ctx context.Context, models []cluster.Model) {
+	// Neither a slow node nor an error may hold up the removal. A copy that goes on reports that it has no source.
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+
 	for _, m := range models {
 		if len(c.deps.View().Copies(m.Name)) > 0 {
-			// A failure must not hold up the removal. The copy then reports that it has no source.
 			_, _ = c.deps.CancelCopies(ctx, m.Name, "")
 		}
 	}
