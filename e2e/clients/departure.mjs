@@ -92,7 +92,7 @@ async function aCopyIsStopped() {
 
 async function theTabIsClosed() {
   await aCopyHangs()
-  await button('Run in background').click()
+  await button('Hide').click()
   await sees('Keep this tab open.')
 
   await page.close()

@@ -84,13 +84,13 @@ function copyState(d, model) {
 
 /** Each button has a key, so that the focus never passes from one to another that takes its place. @type {(d: Departure) => unknown[]} */
 function buttons(d) {
-  /** @type {(key: string, label: string, onclick: () => unknown, cls?: string) => HTMLElement} */
+  /** @type {(key: string, label: string, onclick: (event: MouseEvent) => unknown, cls?: string) => HTMLElement} */
   const keyed = (key, label, onclick, cls) => h('button', { type: 'button', class: cls, 'data-key': key, onclick }, label);
-  const anyway = keyed('anyway', `${verbs[d.verb].button} anyway`, () => d.goOnWithout(), 'danger');
-  const hide = keyed('hide', 'Run in background', () => box.close());
-  if (d.stage === 'ending') return [hide];
 
-  // A double click on the button that begins the copies must land on a harmless one.
+  // The buttons change under the pointer, so the second half of a double click must not count.
+  const anyway = keyed('anyway', `${verbs[d.verb].button} anyway`, event => event.detail < 2 && d.goOnWithout(), 'danger');
+  const hide = keyed('hide', 'Hide', () => box.close());
+  if (d.stage === 'ending') return [hide];
   if (d.stage === 'copying') return [keyed('stop', 'Stop copying', () => stop(d)), anyway, hide];
 
   // After a failure, the cluster would go on trying by itself.
