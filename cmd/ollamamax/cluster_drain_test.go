@@ -3,9 +3,12 @@ package main
 import (
 	"bytes"
 	"context"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
@@ -67,21 +70,27 @@ func TestARemovalCopiesWhatItCanAndNamesWhatItCannot(t *testing.T) {
 }
 
 func TestADrainSaysWhyItsCopyMakesNoProgress(t *testing.T) {
-	simulateLibrary(t, func(l *library) {
-		l.addAsUser(l.c, "m", 1)
-		ctx, cancel := context.WithTimeout(l.t.Context(), 33*time.Second)
-		defer cancel()
-		time.AfterFunc(3*time.Second, l.c.PowerOff)
+	for lost, want := range map[string]string{"c": "keeps trying: ", "b": "b is offline"} {
+		t.Run("without "+lost, func(t *testing.T) {
+			simulateLibrary(t, func(l *library) {
+				// Only b can receive the model.
+				command(l.t, l.a, "drain a", 0)
+				l.addAsUser(l.c, "m", 1)
+				time.AfterFunc(3*time.Second, map[string]*clustertest.Node{"b": l.b, "c": l.c}[lost].PowerOff)
 
-		var said strings.Builder
-		_ = l.a.API().Stream(ctx, "POST", "/api/v1/nodes/c/drain?copy=true", nil, func(record []byte) error {
-			_, err := said.Write(record)
-			return err
+				ctx, cancel := context.WithTimeout(l.t.Context(), 33*time.Second)
+				defer cancel()
+				var got string
+				err := l.a.API().Stream(ctx, "POST", "/api/v1/nodes/c/drain?copy=true", nil, func(record []byte) error {
+					got += gjson.GetBytes(record, "status").Str + "\n"
+					return nil
+				})
+				if got += fmt.Sprint(err); err == nil || !strings.Contains(got, want) {
+					l.t.Errorf("got this in the 30 s after the failure, want %q and no success:\n%s", want, got)
+				}
+			}, limitBandwidth)
 		})
-		if got := said.String(); !strings.Contains(got, "is being retried: ") || strings.Contains(got, "success") {
-			l.t.Errorf("got these records in the 30 s after the source has failed, want the reason:\n%s", got)
-		}
-	}, limitBandwidth)
+	}
 }
 
 func TestARemovalWithoutItsModelsStopsTheirCopies(t *testing.T) {

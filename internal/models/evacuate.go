@@ -142,7 +142,7 @@ func (m *Models) awaitCopies(
 	feed := progress.New()
 	watching, stopWatching := context.WithCancel(ctx)
 	var watcher sync.WaitGroup
-	watcher.Go(func() { m.reportStalledCopies(watching, request.Place.Model, feed) })
+	watcher.Go(func() { m.reportWaitingCopies(watching, request.Place.Model, feed) })
 
 	placed, err := follower{Models: m}.follow(ctx, request, placed, feed, to)
 	stopWatching()
@@ -156,12 +156,12 @@ func (m *Models) awaitCopies(
 	return placed, err
 }
 
-// reportStalledCopies adds a record for each reason that a receiving node gives for making no progress, until ctx ends.
-func (m *Models) reportStalledCopies(ctx context.Context, model string, feed *progress.Progress) {
-	for periodic.Sleep(ctx, time.Second) {
+// reportWaitingCopies adds a record for each copy that waits for its turn or for its node, until ctx ends. The receiving node sends the
+// records about every other state itself.
+func (m *Models) reportWaitingCopies(ctx context.Context, model string, feed *progress.Progress) {
+	for periodic.Sleep(ctx, 5*time.Second) {
 		for _, c := range m.deps.View().Copies(model) {
-			// A reported failure may be that of an earlier attempt. This attempt's failure ends the wait.
-			if c.Reason != "" && c.State != cluster.CopyFailed {
+			if c.State == cluster.CopyWaiting {
 				feed.Add(statusRecord(c.Describe()))
 			}
 		}
