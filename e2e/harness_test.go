@@ -386,12 +386,15 @@ func postCreate(t *testing.T, url string, request map[string]any) {
 	}
 }
 
+// anyTCP and anyQUIC are the default transports, at ports that the system chooses.
+var anyTCP, anyQUIC = testenv.PeerAddrs("127.0.0.1:0")
+
 // startNode runs `ollamamax serve` and returns its process and URL once it answers.
 func startNode(t *testing.T, args ...string) (*program, string) {
 	t.Helper()
 	addr := freeAddr(t)
 	args = append([]string{
-		"serve", "--config", quietConfig(t), "--listen", addr, "--p2p-listen", "/ip4/127.0.0.1/tcp/0",
+		"serve", "--config", quietConfig(t), "--listen", addr, "--p2p-listen", anyTCP, "--p2p-listen", anyQUIC,
 		"--data-dir", filepath.Join(t.TempDir(), "data"), "--name", "node", "--log-level", "debug",
 	}, args...)
 	p := start(t, []string{"OLLAMA_NO_CLOUD=1", "HOME=" + homeDir(t)}, binary, args...)

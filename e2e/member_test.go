@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/node"
 )
 
@@ -26,7 +27,7 @@ type member struct {
 	fake               *program // nil with a real engine
 	engine             string   // the engine's URL; "" if the node supervises it
 	api, p2p           string   // HOST:PORT
-	quic               bool     // peers over QUIC instead of TCP
+	quic               bool     // listens only on QUIC, instead of TCP and QUIC
 	executable         string   // the program that the node runs; "" means the one under test
 	args, env          []string
 	models             string // the settings of the models section; "" means quietModels
@@ -76,15 +77,15 @@ func (m *member) start(t *testing.T, extra ...string) {
 	if m.api == "" {
 		m.api, m.p2p = freeAddr(t), freeAddr(t)
 	}
-	host, port, _ := strings.Cut(m.p2p, ":")
-	listen := "/ip4/" + host + "/tcp/" + port
+	tcp, quic := testenv.PeerAddrs(m.p2p)
+	listen := []string{"--p2p-listen", tcp, "--p2p-listen", quic}
 	if m.quic {
-		listen = "/ip4/" + host + "/udp/" + port + "/quic-v1"
+		listen = []string{"--p2p-listen", quic}
 	}
 	args := slices.Concat([]string{
 		"serve", "--config", quietConfig(t, m.models), "--name", m.name, "--data-dir", m.dataDir, "--listen", m.api,
-		"--p2p-listen", listen, "--log-level", "debug",
-	}, m.args, extra)
+		"--log-level", "debug",
+	}, listen, m.args, extra)
 	m.url = "http://" + m.api
 	command := cmp.Or(m.executable, binary)
 	if m.disk != "" {

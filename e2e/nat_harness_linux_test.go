@@ -83,7 +83,6 @@ func newInternet(t *testing.T, sites ...site) *chaos {
 	for i, s := range sites {
 		m := supervisedFake(t, s.name)
 		m.env = []string{"FAKEENGINE_MODELS=" + s.name, "FAKEENGINE_ARGS=" + steadyEngine}
-		m.args = append(m.args, "--p2p-listen", "/ip4/0.0.0.0/udp/11436/quic-v1")
 		c.settle(m, i+1)
 		c.moveOut(m, i+1, s.nat)
 	}

@@ -70,7 +70,7 @@ func TestThePage(t *testing.T) {
 	}
 	fourth := []string{
 		binary, "serve", "--config", quietConfig(t), "--name", "attic", "--data-dir", filepath.Join(t.TempDir(), "attic"), "--listen", freeAddr(t), "--engine", "none",
-		"--p2p-listen", "/ip4/127.0.0.1/tcp/0",
+		"--p2p-listen", anyTCP, "--p2p-listen", anyQUIC,
 	}
 	cmd := exec.CommandContext(t.Context(), "node", "page.mjs")
 	cmd.Dir = npm.dir

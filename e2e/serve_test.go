@@ -66,7 +66,7 @@ func group(t *testing.T, id int) (members []int) {
 func supervised(t *testing.T, dataDir string, extra ...string) (*servedNode, int) {
 	t.Helper()
 	addr := freeAddr(t)
-	args := append([]string{"serve", "--config", quietConfig(t), "--p2p-listen", "/ip4/127.0.0.1/tcp/0", "--name", "node", "--data-dir", dataDir, "--listen", addr, "--engine-command", fakeBinary, "--log-level", "debug"}, extra...)
+	args := append([]string{"serve", "--config", quietConfig(t), "--p2p-listen", anyTCP, "--p2p-listen", anyQUIC, "--name", "node", "--data-dir", dataDir, "--listen", addr, "--engine-command", fakeBinary, "--log-level", "debug"}, extra...)
 	p := start(t, []string{"HOME=" + homeDir(t), "FAKEENGINE_CHILD=1", "FAKEENGINE_MODELS=m", "FAKEENGINE_ARGS=-token-gap 50ms -length 60"}, binary, args...)
 	url := "http://" + addr
 	eventually(t, "the node is ready", func() bool { return responds(url + "/readyz") })

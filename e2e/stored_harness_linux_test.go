@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // room is where the stored clusters of releases run. It has a network and a host name of its own, and shows its folder as /mnt. So the
@@ -82,10 +84,11 @@ func (r *room) at(node, line string) string {
 
 // start starts a node, which keeps its data and the models of its fake engine in /mnt/NAME.
 func (r *room) start(name string, more ...string) {
+	tcp, quic := testenv.PeerAddrs(loopback(roomPorts[name] + 1))
 	command := []string{
 		"FAKEENGINE_ARGS=-folder /mnt/" + name + "/models", binary, "serve", "--config", "/mnt/settings.yaml",
 		"--name", name, "--data-dir", "/mnt/" + name, "--engine-command", fakeBinary,
-		"--listen", roomAPI(name), "--p2p-listen", fmt.Sprint("/ip4/127.0.0.1/tcp/", roomPorts[name]+1),
+		"--listen", roomAPI(name), "--p2p-listen", tcp, "--p2p-listen", quic,
 	}
 	r.running = append(r.running, start(r.t, nil, "nsenter", r.inside(append(command, more...)...)...))
 }

@@ -72,3 +72,14 @@ func TestMembersThatMovedFindEachOtherOnTheLocalNetwork(t *testing.T) {
 		t.Errorf("%d %s", code, text)
 	}
 }
+
+// QUIC has no refusal, so this needs the default transports.
+func TestAKilledNodeIsToldFromAMachineThatIsOff(t *testing.T) {
+	t.Parallel()
+	c := form(t, fakeMember(t, "a", "m"), fakeMember(t, "b", "m"))
+	c[1].crash(t)
+	eventually(t, "doctor says that b's machine is on", func() bool {
+		text, _ := run(t, "doctor", "--api", c[0].url)
+		return strings.Contains(text, "b: the machine is on, but OllamaMax is not running")
+	})
+}

@@ -212,6 +212,9 @@ func nodeNotes(n *cluster.Node, clusterSize int) []string {
 		for _, a := range n.Accelerators {
 			add(doctor.AcceleratorText(a))
 		}
+		for _, text := range doctor.ModelFailures(n) {
+			add(text)
+		}
 	}
 	if text := doctor.PresenceText(n); text != "" && clusterSize > 1 {
 		add(text)

@@ -369,9 +369,10 @@ func startNode(t testing.TB, name, engineURL string, args ...string) *node {
 
 	const config = "p2p: {mdns: false}\nmodels: {replicas: 1, check_rate: 0, mirror: \"http://127.0.0.1:9\"}\n"
 	must(t, os.WriteFile(filepath.Join(n.folder, "config.yaml"), []byte(config), 0o600))
+	tcp, quic := testenv.PeerAddrs(n.host + ":11512")
 	n.command = append([]string{
 		nodeProgram(), "serve", "--config", "config.yaml", "--data-dir", "data", "--log-level", "debug", "--name", name,
-		"--listen", n.address(), "--p2p-listen", "/ip4/" + n.host + "/tcp/11512", "--engine-url", engineURL,
+		"--listen", n.address(), "--p2p-listen", tcp, "--p2p-listen", quic, "--engine-url", engineURL,
 	}, args...)
 	n.serve(t)
 	return n

@@ -78,6 +78,8 @@ func (h *home) newMachine(name string) *machine {
 
 	// Without a PATH, the node finds no program that talks to the real GPUs or the real power management.
 	m.node = &node{process: newProcess(h.t), env: append([]string{"PATH="}, noInternet...)}
+
+	// The links can be cut, delayed and slowed only over TCP, so these nodes have no QUIC, which would bypass them.
 	h.links.forward(h.t, m.host(), "11503", "11502")
 	config := filepath.Join(m.node.folder, "config.yaml")
 	writeFile(h.t, config, fmt.Sprintf(`

@@ -22,6 +22,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // process is a program with a folder of its own, which can be started again.
@@ -219,9 +221,10 @@ p2p: {mdns: false}
 models: {replicas: 1, check_rate: 0, mirror: "http://127.0.0.1:9"}
 context: {max: %d}`, s.maxWindow))
 	host, _, _ := strings.Cut(n.address(), ":")
+	tcp, quic := testenv.PeerAddrs(host + ":11502")
 	n.command = []string{
 		nodeProgram(), "serve", "--config", "config.yaml", "--data-dir", "data", "--log-level", "debug",
-		"--listen", n.address(), "--p2p-listen", "/ip4/" + host + "/tcp/11502",
+		"--listen", n.address(), "--p2p-listen", tcp, "--p2p-listen", quic,
 	}
 	if engine == nil {
 		writeIdentity(t, filepath.Join(n.folder, "data"), s.seed, "entry")

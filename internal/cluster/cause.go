@@ -13,11 +13,13 @@ const (
 	CauseOther Cause = "other"
 
 	// Why a node or an engine is in its condition.
-	CauseRefused    Cause = "refused"     // the machine is on, and nothing listens at the port
-	CauseOldRelease Cause = "old_release" // the node is older than the previous release
-	CauseNotAsked   Cause = "not_asked"   // the node has not looked at its engine yet
-	CauseStarting   Cause = "starting"    // the engine is starting for the first time
-	CauseHangs      Cause = "hangs"       // the engine answers, but the program that runs its model does nothing
+	CauseRefused       Cause = "refused"        // the machine is on, and nothing listens at the port
+	CauseClosed        Cause = "closed"         // the machine has closed the node's connection, and does not show whether it is still on
+	CauseOldRelease    Cause = "old_release"    // the node is older than the previous release
+	CauseNotAsked      Cause = "not_asked"      // the node has not looked at its engine yet
+	CauseStarting      Cause = "starting"       // the engine is starting for the first time
+	CauseErrorResponse Cause = "error_response" // the engine responds with an error of its own
+	CauseHangs         Cause = "hangs"          // the engine answers, but the program that runs its model does nothing
 
 	// Why a connection between two nodes has failed.
 	CauseNoLocalRoute Cause = "no_local_route" // the system has no route to a private IPv4 address, or macOS blocks it

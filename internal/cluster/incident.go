@@ -38,6 +38,8 @@ type Incident struct {
 	Since   time.Time  `json:"since"`
 	Noticed time.Time  `json:"noticed"`
 	Ended   *time.Time `json:"ended"` // nil while the fault lasts
+	// Clearing says that the fault no longer shows. It ends in a few seconds, unless it comes back.
+	Clearing bool `json:"clearing,omitempty"`
 	// Confirmed is when there was last new evidence.
 	Confirmed time.Time `json:"-"`
 	// Timeline is what was seen, the oldest first.

@@ -146,7 +146,7 @@ func diagnoseFaults(faults []cluster.Incident, add, warn addFunc) {
 	}
 
 	for _, f := range faults {
-		if !f.NeedsAttention() || slices.Contains(checkedDirectly, f.Class) {
+		if !f.NeedsAttention() || f.Clearing || slices.Contains(checkedDirectly, f.Class) {
 			continue
 		}
 		where := "cluster"
@@ -154,10 +154,13 @@ func diagnoseFaults(faults []cluster.Incident, add, warn addFunc) {
 			where = f.Machines[0].Name
 		}
 
-		// A changed original is only a warning, because its owner may have meant the change.
-		if f.Class == cluster.OriginalChanged {
+		// A change of models is only a warning, because their owner may have meant it. A model's failure has the engine's own error.
+		switch f.Class {
+		case cluster.OriginalChanged, cluster.ModelsLost:
 			warn(where, f.What+". "+f.Cause, f.Advice)
-		} else {
+		case cluster.ModelFails:
+			add(where, f.What+". "+f.Cause, f.Advice)
+		default:
 			add(where, f.What, f.Advice)
 		}
 	}

@@ -89,8 +89,11 @@ func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy s
 		return "it cannot be reached from here", "", true
 	case n.Condition == cluster.Dead && n.Cause == cluster.CauseRefused:
 		return "the machine is on, but OllamaMax is not running on it", plaintext.Capital(n.HowToRestartOllamaMax()) + orRemove, true
+	case n.Condition == cluster.Dead && n.Cause == cluster.CauseClosed:
+		return "OllamaMax is not running on it: it has crashed, or the machine was shut down",
+			"Check that the machine is on. If it is, " + n.HowToRestartOllamaMax() + orRemove, true
 	case n.Condition != cluster.Alive:
-		return state, "Check its power and network" + localNetworkHint(s, network, n) + orRemove, true
+		return state, "Check its power and network, and that OllamaMax is running there" + localNetworkHint(s, network, n) + orRemove, true
 	}
 	return "", "", false
 }

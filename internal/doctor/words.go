@@ -99,6 +99,16 @@ func mayPageUnseen(n *cluster.Node) bool {
 	})
 }
 
+// ModelFailures returns a line for each model that a node's engine keeps failing to run, with the engine's own error.
+func ModelFailures(n *cluster.Node) (lines []string) {
+	for _, s := range n.Symptoms {
+		if s.Class == cluster.ModelFails {
+			lines = append(lines, plaintext.Line(s.Model+": "+s.Text))
+		}
+	}
+	return lines
+}
+
 // StateText describes the state of a node. It writes times in the time zone of now.
 func StateText(n *cluster.Node, now time.Time) string {
 	switch {

@@ -139,6 +139,7 @@ type Engine struct {
 	pid             atomic.Int64               // 0 while it is not running
 	starts          atomic.Int64               // how often it was started, including failed starts
 	crashes         atomic.Int64               // how often it exited by itself
+	startError      atomic.Pointer[string]     // the last error that it printed before it was up; nil if there is none
 	exitReason      atomic.Pointer[string]     // why it exited by itself; nil if it did not
 	hangs           atomic.Bool                // see Hangs
 	hadInput        atomic.Bool                // a request with a body was sent since its last start

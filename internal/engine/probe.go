@@ -170,13 +170,13 @@ func (e *Engine) checkResponse(status int, body []byte) error {
 		probeErr = e.keyRefusedError(status)
 	case saysLoading(status, body):
 		return errLoading
-	case status != http.StatusOK || !isJSON:
-		probeErr = newProbeError(ErrNoEngine, "status %d, no %s at %s", status, e.configuredKind.name, e.Where())
-	case isJSONError:
+	case isJSONError && (status == http.StatusOK || status >= http.StatusInternalServerError):
 		text := cmp.Or(errorField.Get("message").Str, errorField.String())
 		text = e.withoutSecrets(text)
 		text = plaintext.Line(plaintext.Cut(text, maxQuotedError))
-		probeErr = newProbeError(ErrNoEngine, "%s returned an error with status 200: %s", e.Where(), text)
+		probeErr = newProbeError(ErrNoEngine, "%s returned an error with status %d: %s", e.Where(), status, text)
+	case status != http.StatusOK || !isJSON:
+		probeErr = newProbeError(ErrNoEngine, "status %d, no %s at %s", status, e.configuredKind.name, e.Where())
 	default:
 		return nil
 	}
@@ -184,6 +184,12 @@ func (e *Engine) checkResponse(status int, body []byte) error {
 	probeErr.status = status
 	probeErr.isJSONError = isJSONError
 	return probeErr
+}
+
+// isErrorResponse reports whether a probe has failed because the server responded with an error of its own.
+func isErrorResponse(err error) bool {
+	probeErr, ok := errors.AsType[*probeError](err)
+	return ok && probeErr.isJSONError
 }
 
 // keyRefusedError tells the user that the engine's API key is missing or wrong.

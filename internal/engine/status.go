@@ -109,6 +109,8 @@ func (e *Engine) statusAfterFailure(previous *Status, err error) *Status {
 		next.Engine.Cause = cluster.CauseRefused
 	case errors.Is(err, ErrKeyRefused):
 		next.Engine.Cause = cluster.CauseKeyRefused
+	case isErrorResponse(err):
+		next.Engine.Cause = cluster.CauseErrorResponse
 	}
 
 	// A different server may come up at this address.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/lib/process"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
@@ -115,6 +116,10 @@ func (e *Engine) runOnce(ctx context.Context) error {
 	}
 
 	p.Stop()
+	if line := e.startError.Load(); line != nil && errors.Is(err, p.Err) {
+		err = fmt.Errorf("%w: %s", err, *line)
+	}
+
 	e.baseURL.Store(nil)
 	e.pid.Store(0)
 	e.hangs.Store(false)
@@ -172,6 +177,7 @@ func EndOrphans(dataDir string, log *slog.Logger) error {
 // newOutputLogger returns the function that logs each line of the process which is about to start. cut says that the line was truncated.
 func (e *Engine) newOutputLogger(ctx context.Context) func(text string, cut bool) {
 	e.hadInput.Store(false)
+	e.startError.Store(nil)
 	secrets := e.processSecrets()
 	heardBeforeStart := e.lastHeardAt.Load()
 
@@ -181,6 +187,10 @@ func (e *Engine) newOutputLogger(ctx context.Context) func(text string, cut bool
 		isUp := e.lastHeardAt.Load() != heardBeforeStart
 		line.HadInput = e.hadInput.Load() || isUp
 		logLine(ctx, e.deps.Log, line, cut)
+
+		if !line.HadInput && outputLevel(text) == slog.LevelError {
+			e.startError.Store(new(plaintext.Line(plaintext.Cut(line.Masked, maxQuotedError))))
+		}
 	}
 }
 

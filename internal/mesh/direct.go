@@ -90,9 +90,11 @@ func (h *Host) DirectPaths(ctx context.Context, id cluster.NodeID) []DirectPath 
 // Transferred returns how many bytes all streams of Dial and Accept have read and written so far.
 func (h *Host) Transferred() int64 { return h.gate.transferred.Load() }
 
-// directConns returns the open connections with a peer that use no relay, the oldest first.
+// directConns returns the open connections with a peer that use no relay and have no better twin, the oldest first.
 func (h *Host) directConns(p peer.ID) []network.Conn {
-	return slices.DeleteFunc(h.p2p.Network().ConnsToPeer(p), func(c network.Conn) bool { return c.IsClosed() || relayed(c) })
+	return slices.DeleteFunc(h.p2p.Network().ConnsToPeer(p), func(c network.Conn) bool {
+		return c.IsClosed() || relayed(c) || h.hasTCPTwin(c)
+	})
 }
 
 // prefer makes new streams to the peer of c take the path of c.

@@ -179,10 +179,7 @@ func (n *MemoryNode) Dial(ctx context.Context, id cluster.NodeID, protocol strin
 	return n.gate.newConn(s, id, func() {}), nil
 }
 
-var (
-	errNoAddress = errors.New("no known address")
-	errRefused   = errors.New("connection refused")
-)
+var errNoAddress = errors.New("no known address")
 
 // connect returns the connection with a peer, or makes one. It waits while the link is blocked.
 func (n *MemoryNode) connect(ctx context.Context, id cluster.NodeID) (network.MuxedConn, error) {

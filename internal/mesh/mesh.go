@@ -18,11 +18,13 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net"
 	"os"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // Transport opens and accepts streams between nodes. *Host and *MemoryNode implement it.
@@ -105,7 +107,7 @@ func (e *RefusedError) Error() string {
 type DialError struct {
 	Peer cluster.NodeID
 
-	// Refused means that every address refused the connection: the machine is up, but the process is gone.
+	// Refused means that the peer's machine refused the connection: it is up, but the process is gone.
 	Refused bool
 
 	// TimedOut means that at least one address did not respond in time.
@@ -133,6 +135,13 @@ func IsTimeout(err error) bool {
 		return true
 	}
 	return errors.Is(err, os.ErrDeadlineExceeded) || errors.Is(err, context.DeadlineExceeded)
+}
+
+// IsClosedByMachine reports whether a stream has failed because the peer's machine closed its TCP connection. A system does that for a
+// process that ends, also behind a firewall. A machine that has lost its power or its network cannot.
+func IsClosedByMachine(err error) bool {
+	lost, ok := errors.AsType[lostError](err)
+	return ok && (socket.Reset(lost.cause) || errors.Is(lost.cause, io.EOF))
 }
 
 const maxProtocol = 64 // bytes of a protocol's name

@@ -73,12 +73,29 @@ func (h *Host) bestConn(p peer.ID) (best network.Conn) {
 	return best
 }
 
-// outranks reports whether a has a better path than b: it is direct and b is relayed, or only a is on the preferred path.
-func (h *Host) outranks(a, b network.Conn) bool {
-	if relayed(a) || relayed(b) {
-		return !relayed(a)
+// outranks reports whether a has a better path than b.
+func (h *Host) outranks(a, b network.Conn) bool { return h.rankOf(a) > h.rankOf(b) }
+
+// rankOf orders the connections with a peer. A higher rank is better.
+func (h *Host) rankOf(c network.Conn) int {
+	switch {
+	case relayed(c):
+		return 0
+	case h.hasTCPTwin(c):
+		return 1
+	case !h.isPreferred(c):
+		return 2
 	}
-	return h.isPreferred(a) && !h.isPreferred(b)
+	return 3
+}
+
+// hasTCPTwin reports whether c is a QUIC connection, and a TCP connection leads to the same IP address. TCP is better, because the peer's
+// machine closes it at once if the process ends.
+func (h *Host) hasTCPTwin(c network.Conn) bool {
+	isTwin := func(other network.Conn) bool {
+		return isTCP(other.RemoteMultiaddr()) && !other.IsClosed() && endsOf(other).Remote == endsOf(c).Remote
+	}
+	return !isTCP(c.RemoteMultiaddr()) && slices.ContainsFunc(h.p2p.Network().ConnsToPeer(c.RemotePeer()), isTwin)
 }
 
 func relayed(c network.Conn) bool { return isCircuit(c.RemoteMultiaddr()) }

@@ -86,10 +86,12 @@ func (h *Host) Reconnect(id cluster.NodeID) {
 		var old *replaceable
 		switch {
 		case !conn.As(&old):
-			// This is a QUIC connection, which ends by itself after 30 s of silence. One that was made by hole punching is closed
-			// sooner if only a relay still reaches the peer.
+			// This is a QUIC connection, which ends by itself after 30 s of silence. It is closed sooner if the peer's process is gone,
+			// or if it was made by hole punching and only a relay still reaches the peer.
 			if h.nat.behindNAT(p) {
 				h.nat.closeIfCut(conn)
+			} else {
+				go h.closeIfRefused(conn)
 			}
 		case len(conn.GetStreams()) == 0:
 			_ = conn.Close()

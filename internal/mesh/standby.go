@@ -54,7 +54,9 @@ func (h *Host) standbyAddrs(current network.Conn) (due []ma.Multiaddr) {
 	p := current.RemotePeer()
 	var connected []Ends
 	for _, c := range h.directConns(p) {
-		if !slices.Contains(connected, endsOf(c)) {
+		// QUIC often wins the dial to a node that is just starting. Its address is then dialed again, over TCP.
+		mayGetTCP := !isTCP(c.RemoteMultiaddr()) && !h.nat.behindNAT(p)
+		if !mayGetTCP && !slices.Contains(connected, endsOf(c)) {
 			connected = append(connected, endsOf(c))
 		}
 	}

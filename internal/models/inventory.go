@@ -25,6 +25,8 @@ type inventory struct {
 	Folder    string                   `json:"folder,omitempty"`
 	Held      map[string]listedReplica `json:"held"` // by canonical name
 	Deletions []cluster.Deletion       `json:"deletions,omitempty"`
+	Store     uint64                   `json:"store,omitempty"` // the folder.StoreID of Folder; 0 if it is unknown
+	Loss      Loss                     `json:"loss,omitzero"`
 
 	mu      sync.Mutex
 	watched bool        // the engine has been ready ever since it listed Held
@@ -83,6 +85,21 @@ func (m *Models) compareWithInventory() {
 		return
 	}
 
+	if dir == "" {
+		dir = inv.Folder
+	}
+	isNewList := dir != inv.Folder || !maps.Equal(held, inv.Held)
+	store := inv.Store
+	if dir != "" && (isNewList || !inv.watched) {
+		store = folder.StoreID(dir)
+	}
+
+	// Other engines may list only the models that are loaded.
+	var loss Loss
+	if self := view.SelfNode(); self == nil || self.Engine == nil || self.Engine.Can().Stores {
+		loss = inv.nextLoss(held, store)
+	}
+
 	// A deletion is reported until the model is back, or the cluster has stopped wanting it.
 	deletions := slices.DeleteFunc(slices.Clone(inv.Deletions), func(d cluster.Deletion) bool {
 		_, isBack := held[d.Name]
@@ -100,10 +117,8 @@ func (m *Models) compareWithInventory() {
 		}
 	}
 
-	if dir == "" {
-		dir = inv.Folder
-	}
-	changed := dir != inv.Folder || !maps.Equal(held, inv.Held) || !slices.Equal(deletions, inv.Deletions)
+	hasNewReports := !slices.Equal(deletions, inv.Deletions) || !slices.Equal(loss.Models, inv.Loss.Models)
+	changed := isNewList || store != inv.Store || hasNewReports
 	if dir != "" && (changed || !inv.watched) {
 		inv.blobs = statBlobs(dir)
 	}
@@ -111,6 +126,8 @@ func (m *Models) compareWithInventory() {
 	inv.Folder = dir
 	inv.Held = held
 	inv.Deletions = deletions
+	inv.Store = store
+	inv.Loss = loss
 	inv.watched = true
 	if changed {
 		m.saveInventory()

@@ -34,6 +34,7 @@ type Published struct {
 	Blobs      []cluster.Blob
 	Fetches    []cluster.Fetch
 	Deletions  []cluster.Deletion
+	Loss       Loss
 	Footprints map[string]*cluster.Footprint // by a model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
 	Shared     map[string]int64              // bytes that a model shares with others, by its digest
@@ -297,6 +298,7 @@ func (m *Models) publishNow() {
 		Combined:   m.combinedNames(),
 		Files:      files,
 		Deletions:  m.inventory.deletions(),
+		Loss:       m.inventory.loss(),
 		Contained:  route.isolated && route.local,
 		NoCopies:   route.obstacle,
 	}

@@ -30,8 +30,9 @@ type failure struct {
 	isOver  func() bool
 }
 
-// Failures returns the detached pulls and updates that have failed lately.
+// Failures returns the detached pulls and updates that have failed lately, and the loss of all models.
 func (m *Models) Failures() (symptoms []cluster.Symptom) {
+	symptoms = m.Published().Loss.symptoms()
 	for key, value := range m.failures.Range {
 		entry := value.(*failure)
 		if time.Since(entry.symptom.Since) > failureLasts || entry.isOver() {

@@ -25,6 +25,7 @@ type record struct {
 	gaps      accrual   // statistics of the gaps between its heartbeats
 
 	brokenAt  time.Time      // when the connection broke after the last heartbeat; zero if it did not
+	closed    bool           // the node's machine closed it while its heartbeats were still coming
 	refused   bool           // a connection was refused since then: nothing listens there
 	why       cluster.Reason // why the connection broke
 	probed    bool           // Detector.probe has been started

@@ -1,9 +1,11 @@
 package incident
 
 import (
+	"cmp"
 	"slices"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
 // narrowCause replaces a class's list of possible causes by the one that the facts show, and drops the advice for the others.
@@ -44,9 +46,12 @@ func (w *words) narrowPartition(f *finding, facts Facts) {
 	}
 }
 
+// narrowModelFailure passes on the engine's own error. If several nodes report one, the others are in the timeline.
 func (w *words) narrowModelFailure(f *finding) {
+	engineError := Clean(f.reported[0].Text)
+	w.cause = cmp.Or(plaintext.Capital(engineError), w.cause)
 	if f.allReport(cluster.CauseLacksMemory) {
-		w.cause = "It needs more memory than is available"
+		w.cause = "It needs more memory than is available: " + engineError
 		w.advice = "Close programs on {machine}, or use a smaller model"
 	}
 }

@@ -24,6 +24,16 @@ func TestAFaultNamesOnlyTheCauseThatAppliesAndItsRemedy(t *testing.T) {
 		w.node("c").PeerAddrs["id-b"] = []string{"an address"}
 		w.dies("b")
 	}
+	dies := func(cause cluster.Cause) func(*world) {
+		return func(w *world) {
+			w.dies("b")
+			w.node("b").Cause = cause
+		}
+	}
+	engineError := func(w *world) {
+		e := w.node("b").Engine
+		e.Condition, e.Cause, e.Why = cluster.EngineDown, cluster.CauseErrorResponse, "mkdir /mnt/models: permission denied"
+	}
 	queue := func(w *world) { w.waiting = []Waiting{{Model: "shared", Caller: "ann", For: time.Hour}} }
 	lostEverywhere := func(w *world) {
 		for _, n := range w.nodes {
@@ -43,6 +53,11 @@ func TestAFaultNamesOnlyTheCauseThatAppliesAndItsRemedy(t *testing.T) {
 		"no memory for context": {reports(cluster.PromptTruncated, cluster.CauseLacksMemory), "q8_0", "context.max|enabled"},
 		"an unknown limit":      {reports(cluster.PromptTruncated, "of a newer node"), "`ollamamax explain shared`", "{"},
 		"no memory for a model": {reports(cluster.ModelFails, cluster.CauseLacksMemory), "more memory", "Ollama"},
+		"a model's own error":   {reports(cluster.ModelFails, cluster.CauseOther), "Evidence", "than is available"},
+		"an engine's own error": {engineError, "/mnt/models: permission denied", "crashed|not running"},
+		"a refusal":             {dies(cluster.CauseRefused), "is still on", "power"},
+		"a closed connection":   {dies(cluster.CauseClosed), "killed there, or the machine was shut down", "still on|lost power"},
+		"silence":               {dies(cluster.CauseOther), "network connection, or OllamaMax has frozen or crashed", "still on"},
 		"rising heat":           {reports(cluster.Failing, cluster.CauseHeat), "cooling", "memory|programs"},
 		"rising memory":         {reports(cluster.Failing, cluster.CauseLacksMemory), "Close programs", "heat|cooling"},
 		"a battery":             {intermittent(cluster.FromBattery), "battery", "suspended|new"},
@@ -72,5 +87,25 @@ func TestAFaultNamesOnlyTheCauseThatAppliesAndItsRemedy(t *testing.T) {
 				}
 			}
 		})
+	}
+}
+
+func TestAFaultThatNoLongerShowsAdvisesNothing(t *testing.T) {
+	w := newWorld("self", "b", "c")
+	w.pass(time.Second)
+	for range 2 {
+		w.dies("b")
+		w.node("b").Cause = cluster.CauseRefused
+		w.pass(5 * time.Second)
+		if got := w.book.list()[0]; got.Clearing || !strings.Contains(got.Advice, "restart") {
+			t.Fatalf("while the node is dead: got %+v, want the advice to restart it", got)
+		}
+
+		w.returns("b")
+		w.pass(time.Second)
+		got := w.book.list()[0]
+		if !got.Clearing || got.Advice != "No action is needed" || strings.Contains(got.Cluster, "fail") {
+			t.Fatalf("after its return: got %+v, want a fault that is clearing, without advice", got)
+		}
 	}
 }

@@ -126,6 +126,7 @@ var faults = map[cluster.FaultClass]func(w *world, r *rand.Rand, victims []*clus
 			symptom(n, cluster.UpdateFailed, "shared")
 		}
 	},
+	cluster.ModelsLost:      func(w *world, r *rand.Rand, v []*cluster.Node) { symptom(v[0], cluster.ModelsLost, "") },
 	cluster.OriginalChanged: func(w *world, r *rand.Rand, v []*cluster.Node) { v[0].Models[0].Damaged = true },
 	cluster.QuorumAtRisk:    func(w *world, r *rand.Rand, v []*cluster.Node) { w.quorum = false },
 	cluster.Overload: func(w *world, r *rand.Rand, v []*cluster.Node) {

@@ -228,7 +228,7 @@ func (f Facts) reachedBy(n *cluster.Node) *cluster.Node {
 var selfReportedClasses = []cluster.FaultClass{
 	cluster.EngineCrashed, cluster.EngineFrozen, cluster.EngineStuck, cluster.GPULost, cluster.OffGPU, cluster.ModelFails,
 	cluster.OutOfMemory, cluster.DiskFull, cluster.DiskFailing, cluster.Overheating, cluster.Failing, cluster.PromptTruncated,
-	cluster.PullFailed, cluster.UpdateFailed, cluster.GarbageOutput,
+	cluster.PullFailed, cluster.UpdateFailed, cluster.GarbageOutput, cluster.ModelsLost,
 }
 
 // symptoms returns findings for what a node reports about itself. The node may be wrong or malicious, so everything is bounded, and its

@@ -62,6 +62,11 @@ func (b *tracker) openByID() map[string]*cluster.Incident {
 func (b *tracker) update(now time.Time, found []*finding) (alarms, over []cluster.Incident, changed bool) {
 	b.forgivePause(now)
 
+	// Each incident is clearing until a finding confirms it.
+	for _, e := range b.open {
+		e.Clearing = true
+	}
+
 	pending := map[string]time.Time{}
 	for _, f := range found {
 		e := b.open[f.ID]
@@ -115,6 +120,7 @@ func (b *tracker) closeUnconfirmed(now time.Time) (over []cluster.Incident) {
 		delete(b.open, id)
 		last := e.seenAt
 		e.Ended = &last
+		e.Clearing = false
 		e.addEvent(last, cluster.FaultOver)
 		b.closed = append(b.closed, e.Incident)
 		over = append(over, e.Incident)
@@ -202,6 +208,7 @@ func (b *tracker) begin(now, firstSeen time.Time, f *finding) *entry {
 
 // confirm brings an open incident up to date, and reports whether anything that users see has changed.
 func (b *tracker) confirm(now time.Time, e *entry, f *finding) (changed bool) {
+	e.Clearing = false
 	if f.stale {
 		if now.Sub(e.evidenceAt) < staleFor {
 			e.seenAt = now
@@ -251,6 +258,16 @@ func (b *tracker) confirm(now time.Time, e *entry, f *finding) (changed bool) {
 	return changed || !sameSummary || !sameScope
 }
 
+// shown returns the incident as users see it. The consequences and the advice of a fault that is clearing no longer hold.
+func (e *entry) shown() cluster.Incident {
+	i := e.Incident
+	if i.Clearing {
+		i.Cluster = "The fault no longer shows, and counts as resolved unless it comes back within seconds"
+		i.Advice = "No action is needed"
+	}
+	return i
+}
+
 // recurrences counts how often the fault came back.
 func (e *entry) recurrences() (n int) {
 	for _, event := range e.Timeline {
@@ -288,7 +305,7 @@ func (b *tracker) list() []cluster.Incident {
 	rank := map[cluster.Severity]int{cluster.Critical: 0, cluster.Warning: 1, cluster.Notice: 2}
 	all := make([]cluster.Incident, 0, len(b.open)+len(b.closed))
 	for _, e := range b.open {
-		all = append(all, e.Incident)
+		all = append(all, e.shown())
 	}
 
 	slices.SortFunc(all, func(a, b cluster.Incident) int {

@@ -19,16 +19,19 @@ type words struct {
 	advice   string // what a user could do; filled in later if it depends on the machine's system
 }
 
-const goesElsewhere = "Requests are routed to the node that will finish first, so {machine} gets fewer of them"
+const (
+	goesElsewhere   = "Requests are routed to the node that will finish first, so {machine} gets fewer of them"
+	checkSilentNode = "Check its power and network connection, and that OllamaMax is running there"
+)
 
 // vocabulary has the texts for each class. The cluster field must only describe what the cluster really does.
 var vocabulary = map[cluster.FaultClass]words{
 	cluster.NodeDead: {
 		severity: cluster.Critical,
 		what:     "{machine} stopped responding",
-		cause:    "It has lost power or its network connection, or it has frozen",
+		cause:    "It has lost power or its network connection, or OllamaMax has frozen or crashed there; silence does not show which",
 		cluster:  "Its requests fail over to other nodes with the same models",
-		advice:   "Check its power and network connection, or run `ollamamax remove {machine}` if it is gone for good",
+		advice:   checkSilentNode + ". If it is gone for good, run `ollamamax remove {machine}`",
 	},
 	cluster.Partition: {
 		severity: cluster.Critical,
@@ -83,9 +86,9 @@ var vocabulary = map[cluster.FaultClass]words{
 	cluster.ModelFails: {
 		severity: cluster.Warning,
 		what:     "{model} fails to load on {machine}",
-		cause:    "It needs more memory than is available, or a newer Ollama",
+		cause:    "The engine has given no reason",
 		cluster:  "Requests for it are routed to other nodes that have it",
-		advice:   "Update Ollama on {machine}, or use a smaller model",
+		advice:   "Check the engine's log on {machine}. The model may need a newer Ollama, or more memory",
 	},
 	cluster.GarbageOutput: {
 		severity: cluster.Warning,
@@ -138,6 +141,13 @@ var vocabulary = map[cluster.FaultClass]words{
 		cluster:  "The cluster replicates it to another node if it can",
 		advice:   "Run `ollamamax pull {first}` to get it back, or `ollamamax rm {first} --everywhere` to delete it",
 	},
+	cluster.ModelsLost: {
+		severity: cluster.Warning,
+		what:     "{machine} has lost all its models at once",
+		cause:    "The disk with the models is not mounted, OLLAMA_MODELS has changed, or somebody has deleted them",
+		cluster:  "Requests are routed to other nodes that have the models, and their replicas are kept",
+		advice:   "Check that disk and OLLAMA_MODELS on {machine}, and restart Ollama there. If the models were deleted on purpose, ignore this",
+	},
 	cluster.ReplicaMissing: {
 		severity: cluster.Warning,
 		what:     "There are too few replicas of {model}",
@@ -181,7 +191,7 @@ var vocabulary = map[cluster.FaultClass]words{
 
 // withoutQuorum replaces the advice whose commands need a quorum.
 var withoutQuorum = map[cluster.FaultClass]string{
-	cluster.NodeDead: "Check its power and network connection. If it is gone for good, see `ollamamax recover --help`",
+	cluster.NodeDead: checkSilentNode + ". If it is gone for good, see `ollamamax recover --help`",
 	cluster.DiskFull: "Free up disk space on {machine}, or delete models there with `ollama rm MODEL`",
 	cluster.DiskFailing: "Back up what you need from {machine} and replace the disk; " +
 		"until then, `ollamamax drain {machine} --for 24h` keeps requests away from it",

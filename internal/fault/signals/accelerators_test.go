@@ -24,3 +24,22 @@ func TestAGameOnAGPUOfUnknownUseIsNoFault(t *testing.T) {
 		}
 	}
 }
+
+// The driver is updated, and the node restarts with the same update. Ollama's runner keeps the GPU until the model's next load.
+func TestAModelThatLeavesTheGPUAfterADriverUpdateIsNoticed(t *testing.T) {
+	loaded := func(vram int64) func(time.Duration, *sample) {
+		return func(_ time.Duration, next *sample) {
+			next.engine.Loaded = []cluster.Loaded{onGPU("m", 4e9, vram)}
+			next.machine.Room = &cluster.Room{All: next.machine.Memory}
+			next.machine.Accelerators = []cluster.Accelerator{{Use: cluster.Used, Cause: cluster.CauseDriverUpdated}}
+		}
+	}
+
+	s := newStory()
+	seen := map[cluster.FaultClass]bool{}
+	s.last(time.Minute, seen, loaded(4e9))
+	s.last(2*time.Minute, seen, loaded(0))
+	if len(seen) != 1 || !seen[cluster.OffGPU] {
+		t.Errorf("got the symptoms %v, want only %s", seen, cluster.OffGPU)
+	}
+}

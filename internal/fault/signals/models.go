@@ -304,8 +304,9 @@ func (m *models) judge(s sample, note noteFunc) {
 	}
 
 	// An Ollama may report the size of a model's file as VRAM. The machine's list of GPUs already discounts that, and any other report
-	// of VRAM adds a GPU to it.
-	lacksGPU := s.machine.Room != nil && !s.machine.Accelerated()
+	// of VRAM adds a GPU to it. A GPU whose driver was updated takes no new model, but still runs the loaded ones.
+	holdsModels := func(a cluster.Accelerator) bool { return a.Works() || a.Use == cluster.Used }
+	lacksGPU := s.machine.Room != nil && !slices.ContainsFunc(s.machine.Accelerators, holdsModels)
 	if !lacksGPU {
 		m.peak = max(m.peak, onGPUs)
 	}

@@ -86,6 +86,7 @@ type Deps struct {
 	//   - io.EOF: the peer closed the stream;
 	//   - *mesh.RefusedError: the peer's gate does not admit us;
 	//   - *mesh.DialError with Refused: the peer's process is gone;
+	//   - mesh.IsClosedByMachine: the peer's process has probably ended;
 	//   - mesh.IsTimeout: the peer was silent, nothing more is known;
 	//   - mesh.ErrRelayBroke: the peer or its relay is gone;
 	//   - any other error: the connection broke.

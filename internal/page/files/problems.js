@@ -1,13 +1,14 @@
 // The view Faults: what is wrong now, and what is over.
 import { h, sign, span, when, head, code, exact, clock, tell, plural } from './parts.js';
 import { call, isGuest, may, now } from './feed.js';
+import { hasUnexpectedOutage } from './availability.js';
 import { isAway } from './members.js';
 
 const day = 24 * 3600 * 1000;
 export const kind = f => ({ critical: 'down', warning: 'look' })[f.severity] || 'rest';
 const open = () => now.faults.filter(f => !f.ended);
 // troubles returns the open problems that need attention, the worst first.
-export const troubles = () => open().filter(f => f.severity !== 'notice');
+export const troubles = () => open().filter(f => f.severity !== 'notice' && !f.clearing);
 
 // silent returns the nodes that should respond and do not. The cluster waits a while before it reports that as a fault.
 export const silent = () => now.nodes.nodes.filter(n => n.condition !== 'alive' && !isAway(n));
@@ -17,7 +18,15 @@ function summary() {
   if (now.lost) return 'The current state is unknown.';
   const count = troubles().length, names = silent().filter(n => !troubles().some(f => f.machines.some(m => m.id === n.id))).map(n => n.name);
   const who = names.length > 3 ? plural(names.length, 'node') : names.join(', ');
-  return [count > 0 && plural(count, 'active fault') + '.', who && `${who} ${names.length > 1 ? 'are' : 'is'} not responding.`].filter(Boolean).join(' ') || (open().length ? `Nothing needs attention, apart from ${plural(open().length, 'notice')}.` : 'No active faults.');
+  return [count > 0 && plural(count, 'active fault') + '.', who && `${who} ${names.length > 1 ? 'are' : 'is'} not responding.`].filter(Boolean).join(' ') || summaryWithoutFaults();
+}
+
+/** A fault that has just begun is only a notice, but requests may already fail. @returns {string} */
+function summaryWithoutFaults() {
+  if (hasUnexpectedOutage()) return 'Some models are unavailable now.';
+
+  const notices = open().filter(f => !f.clearing).length;
+  return notices > 0 ? `Nothing needs attention, apart from ${plural(notices, 'notice')}.` : 'No active faults.';
 }
 
 // began returns when a problem began, or came back.

@@ -26,8 +26,14 @@ const advice = (...text) => h('p', { class: 'advice' }, text);
 /** @type {(n: Machine, text?: string) => HTMLElement} */
 const link = (n, text = n.name) => h('a', { href: '#/nodes/' + encodeURIComponent(n.name) }, text);
 
-/** A machine that refuses connections is on. @type {(n: Machine) => boolean} */
-const isMachineOn = n => n.cause === 'refused';
+/** What to do about a dead node whose machine has shown the cause. @type {Record<string, string | undefined>} */
+const remedies = {
+  refused: 'The machine is on, but OllamaMax is not running there. Start it again. ',
+  closed: 'OllamaMax has crashed there, or the machine was shut down. Start it again. ',
+};
+
+/** @type {(n: Machine) => string | undefined} */
+const knownRemedy = n => remedies[n.cause ?? ''];
 
 /** @type {(n: Machine) => boolean} */
 const hasFailed = n => dead(n) && !isAway(n);
@@ -60,7 +66,7 @@ function notAMember() {
 function cutOff() {
   const node = self();
   const others = nodes().filter(n => n !== node);
-  const reachesNone = others.every(n => dead(n) && !n.asleep && !isMachineOn(n));
+  const reachesNone = others.every(n => dead(n) && !n.asleep && !knownRemedy(n));
   if (!reachesNone || !others.some(hasFailed)) return;
 
   return [
@@ -80,9 +86,7 @@ function failedNodes() {
   const title = `${online} of ${nodes().length} nodes ${online === 1 ? 'is' : 'are'} online.`;
   const wasSeen = first.last_seen > '1'; // Go's zero time begins with 0001
   const ending = others.length > 0 ? `, and so did ${others.length} more.` : '.';
-  const remedy = isMachineOn(first)
-    ? 'The machine is on, but OllamaMax is not running there. Start it again. '
-    : 'Check its power and network connection. ';
+  const remedy = knownRemedy(first) ?? 'Check its power and network connection, and that OllamaMax is running there. ';
 
   return [
     headline('down', title, [link(first), ' stopped responding', wasSeen && [' ', when(first.last_seen)], ending], true),

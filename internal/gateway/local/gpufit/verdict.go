@@ -114,10 +114,17 @@ func (u usage) fallsShortOf(size int64) bool {
 // lacksWeights reports whether Ollama's size is clearly less than the weights. That alone is common, because a file can have parts that
 // are never loaded or always stay in RAM. So the model must also have experts, or be too large for the GPUs.
 func lacksWeights(load Load, vram int64) bool {
-	weights := load.Shape.Estimate(load.Options).Weights - load.Shape.Projector
+	weights := weightsOf(load)
 	hasExperts := load.Shape.Read > 0 && load.Shape.Read < weights/2
 	exceedsGPUs := vram > 0 && weights > vram
-	return load.Size < weights-weights/10 && (hasExperts || exceedsGPUs)
+	return isBelowWeights(load) && (hasExperts || exceedsGPUs)
+}
+
+func isBelowWeights(load Load) bool { return load.Size < weightsOf(load)-weightsOf(load)/10 }
+
+// weightsOf returns the weights that Ollama's size includes if all of them are on the GPU.
+func weightsOf(load Load) int64 {
+	return load.Shape.Estimate(load.Options).Weights - load.Shape.Projector
 }
 
 // sizesOfSpill returns the extent of a spill that Ollama has reported. size is the result of realSize, and allVRAM that of State.
@@ -138,7 +145,11 @@ func sizesOfSpill(load Load, size int64, after usage, allVRAM int64) (total, vra
 	// estimate, it has done neither, and is the better figure.
 	estimate := load.Shape.Estimate(load.Options).GPU()
 	isFarOff := max(estimate-size, size-estimate) > 2*estimateError
-	if load.IsComplete && isFarOff && estimate > vram {
+
+	// Without the model's files or its runner's options, the estimate is rough. It is still better than a size far below the weights.
+	lacksExperts := load.HasExperts && isBelowWeights(load)
+	isBetter := load.IsComplete || lacksExperts || lacksWeights(load, allVRAM)
+	if isBetter && isFarOff && estimate > vram {
 		// The estimate can be too low as well, for example without flash attention.
 		withoutEmbeddings := size - load.Shape.InRAM - load.Shape.Tied
 		return max(estimate, withoutEmbeddings), vram

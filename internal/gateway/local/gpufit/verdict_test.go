@@ -383,3 +383,23 @@ func TestAModelThatIsSmallerThanItsWeightsIsNotCalledAFit(t *testing.T) {
 		}
 	}
 }
+
+func TestASpillIsNoSmallerThanItsWeightsAlthoughItsFilesCannotBeRead(t *testing.T) {
+	t.Parallel()
+	unread := cluster.Footprint{Weights: 18564 * mib, PerToken: 96 << 10}
+	reported := cluster.Loaded{Size: 10547 * mib, VRAM: 10168 * mib}
+
+	for name, tc := range map[string]struct {
+		hasExperts bool
+		vram       int64 // MiB
+	}{
+		"too large for the GPU": {false, 12288},
+		"beside a game":         {true, 24576},
+	} {
+		load := Load{Loaded: reported, Shape: unread, Options: cluster.LoadOptions{Tokens: 4096}, HasExperts: tc.hasExperts}
+		got := new(Account).Judge(State{Loads: []Load{load}, VRAM: tc.vram * mib})[0]
+		if got.Size < unread.Weights || got.VRAM != reported.VRAM {
+			t.Errorf("%s: got %d of %d MiB in VRAM, want 10168 of at least the weights", name, got.VRAM/mib, got.Size/mib)
+		}
+	}
+}
