@@ -121,6 +121,9 @@ func TestARemovedNodeThatRunsGetsNowhere(t *testing.T) {
 		}
 		c.AwaitWithin(news, "b to say that it was removed", func() bool { return saysRemoved(removed) })
 		wantServed(t, removed, "at-b", removed)
+		if out := command(t, removed, "status", 0); strings.Contains(out, "No node can serve") {
+			t.Errorf("got %s, want its own models to be available", out)
+		}
 		c.Await("b to found its own cluster", func() bool { return removed.State().Founded() })
 		command(t, removed, "drain a", 1, "no node named")
 		command(t, removed, "key create owner", 0)

@@ -109,6 +109,7 @@ async function faultsAtNight() {
   for (const [home, kind, verdict] of [
     [{ pc: away, tower: unplugged }, 'down', 'nas cannot reach the other nodes.'],
     [{ pc: asleep, tower: unplugged }, 'down', '1 of 3 nodes is online. tower stopped responding'],
+    [{ pc: away, tower: { ...unplugged, cause: 'closed' } }, 'down', '1 of 3 nodes is online. tower stopped responding'],
     [{ pc: away, tower: { condition: 'suspect' } }, 'look', 'tower is not responding.'],
     [{ pc: away, tower: away, faults: [fullDisk] }, 'look', 'The disk is full.'],
     [{ pc: away, tower: away, nas: { engine: { condition: 'down' } } }, 'look', 'Some models are unavailable now.'],
@@ -117,6 +118,18 @@ async function faultsAtNight() {
     sendHome(home)
     await shows('.verdict.' + kind, verdict)
   }
+}
+
+async function faultsThatBeginAndEnd() {
+  const since = '2026-01-01T23:00:00Z'
+  const fault = { what: 'pc stopped responding', machines: [{ id: 'pc' }], timeline: [], since, noticed: since }
+  sendHome({ faults: [{ ...fault, severity: 'critical', clearing: true }] })
+  await shows('.verdict.fine', 'The cluster is healthy.')
+
+  await page.evaluate(() => { location.hash = '#/faults' })
+  sendHome({ pc: { engine: { condition: 'down' } }, faults: [{ ...fault, severity: 'notice' }] })
+  await shows('main', 'Some models are unavailable now. The timeline')
+  await page.getByRole('link', { name: 'Overview', exact: true }).click()
 }
 
 /** A browser that has stalled gets all its messages at once. */
@@ -151,7 +164,8 @@ try {
   await page.goto(link)
   await connected
 
-  for (const step of [modelsThatAreNotKnownYet, calmNights, modelsAtNight, faultsAtNight, speedAfterAStall]) await step()
+  const steps = [modelsThatAreNotKnownYet, calmNights, modelsAtNight, faultsAtNight, faultsThatBeginAndEnd, speedAfterAStall]
+  for (const step of steps) await step()
   assert.deepEqual(problems, [])
 } finally {
   await browser.close()

@@ -53,3 +53,20 @@ func TestAnAddedEngineThatCannotBeUsedHasARemedy(t *testing.T) {
 		t.Errorf("%q", got)
 	}
 }
+
+func TestAFailingModelIsReportedWithTheEnginesError(t *testing.T) {
+	const engineError = "unknown model architecture: gemma9"
+	n := &cluster.Node{Symptoms: []cluster.Symptom{{Class: cluster.ModelFails, Model: "m", Text: engineError}, {Class: cluster.DiskFull}}}
+	if got := ModelFailures(n); len(got) != 1 || got[0] != "m: "+engineError {
+		t.Errorf("for status: got %q, want one line with the engine's error", got)
+	}
+
+	var found collector
+	failing := cluster.Incident{Class: cluster.ModelFails, Severity: cluster.Warning, What: "m fails", Cause: engineError, Advice: "Update"}
+	clearing := failing
+	clearing.Clearing = true
+	diagnoseFaults([]cluster.Incident{failing, clearing}, found.add(TopicFault), found.warn(TopicFault))
+	if len(found.problems) != 1 || found.problems[0].What != "m fails. "+engineError {
+		t.Errorf("for doctor: got %v, want one problem with the engine's error", found.problems)
+	}
+}

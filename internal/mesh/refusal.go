@@ -11,6 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	ma "github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/quic-go/quic-go"
@@ -73,26 +74,54 @@ func (h *Host) dialUnlessRefused(ctx context.Context, p peer.ID) error {
 	err := h.dialPeer(dialing, p, false)
 	stop()
 	asking.Wait()
-	if err != nil && isRefused && !errors.Is(ctx.Err(), context.Canceled) {
+	if err == nil || errors.Is(ctx.Err(), context.Canceled) {
+		return err
+	}
+	if isRefused || h.showsRefusal(err, p, last.ip) {
 		return errRefused
 	}
 	return err
 }
 
-// refuses reports whether a peer's machine refuses TCP connections at the IP address where it was last connected. If there is no such
-// address, all must refuse, because some may lead to other machines from here, as that of Docker's bridge does.
-func (h *Host) refuses(ctx context.Context, p peer.ID, lastIP netip.Addr) bool {
-	// If the peer is behind a NAT, all of its addresses may belong to other machines here.
-	if h.nat.behindNAT(p) {
+// showsRefusal is like refuses, for a dial that has failed at all addresses before the machine was asked.
+func (h *Host) showsRefusal(err error, p peer.ID, lastIP netip.Addr) bool {
+	failed, ok := errors.AsType[*swarm.DialError](err)
+	if !ok {
 		return false
 	}
 
-	h.mu.Lock()
-	addrs := slices.DeleteFunc(slices.Clone(h.addrs[p]), func(a ma.Multiaddr) bool { return !isTCP(a) })
-	h.mu.Unlock()
-	if newest := slices.IndexFunc(addrs, func(a ma.Multiaddr) bool { return lastIP.IsValid() && addrIP(a) == lastIP }); newest >= 0 {
-		addrs = addrs[newest : newest+1]
+	var tried, refused []ma.Multiaddr
+	for _, attempt := range failed.DialErrors {
+		tried = append(tried, attempt.Address)
+		if socket.Refused(attempt.Cause) {
+			refused = append(refused, attempt.Address)
+		}
 	}
+	addrs := h.decisiveAddrs(p, tried, lastIP)
+	return len(addrs) > 0 && !slices.ContainsFunc(addrs, func(a ma.Multiaddr) bool { return !ma.Contains(refused, a) })
+}
+
+// decisiveAddrs returns the TCP addresses of a peer that must all refuse to show that its process is gone. The first one with the IP
+// address of its last connection is enough. Any other may lead to another machine, as that of Docker's bridge does.
+func (h *Host) decisiveAddrs(p peer.ID, addrs []ma.Multiaddr, lastIP netip.Addr) []ma.Multiaddr {
+	// If the peer is behind a NAT, all of its addresses may belong to other machines here.
+	if h.nat.behindNAT(p) {
+		return nil
+	}
+
+	addrs = slices.DeleteFunc(slices.Clone(addrs), func(a ma.Multiaddr) bool { return !isTCP(a) })
+	if i := slices.IndexFunc(addrs, func(a ma.Multiaddr) bool { return lastIP.IsValid() && addrIP(a) == lastIP }); i >= 0 {
+		return addrs[i : i+1]
+	}
+	return addrs
+}
+
+// refuses asks a peer's machine, and reports whether it refuses TCP connections. lastIP may be the zero value.
+func (h *Host) refuses(ctx context.Context, p peer.ID, lastIP netip.Addr) bool {
+	h.mu.Lock()
+	known := h.addrs[p]
+	h.mu.Unlock()
+	addrs := h.decisiveAddrs(p, known, lastIP)
 
 	var refusals atomic.Int32
 	var dials sync.WaitGroup

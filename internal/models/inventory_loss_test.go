@@ -38,6 +38,7 @@ func TestADiskThatIsNotMountedIsALossAndNoDeletion(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.write("own", 1000, 3)
+		b.refresh(t.Context())
 		b.EngineChanged()
 		time.Sleep(time.Minute)
 
@@ -93,8 +94,8 @@ func TestAnOwnerWhoDeletesAllModelsIsNotAlarmed(t *testing.T) {
 				time.Sleep(time.Minute)
 
 				a.reboot(func() {
-					for _, model := range tc.models {
-						a.engineDoesDelete(model)
+					if err := os.RemoveAll(filepath.Join(a.folder, "manifests", "registry.ollama.ai")); err != nil {
+						t.Fatal(err)
 					}
 				})
 				if _, found := a.reportsLoss(); found != tc.want {
