@@ -105,3 +105,21 @@ func TestAnOwnerWhoDeletesAllModelsIsNotAlarmed(t *testing.T) {
 		})
 	}
 }
+
+func TestANodeTakesItsInventorySoonAfterItHasJoined(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		g := newGroup(t, "a")
+		joined := g.state
+		g.state = &cluster.State{Members: joined.Members}
+		a := g.start(func(n *member) { n.write("m", 1000, 1) })[0]
+		time.Sleep(time.Second)
+
+		g.mu.Lock()
+		g.state = joined
+		g.mu.Unlock()
+		time.Sleep(firstScanRetry)
+		if _, err := os.Stat(a.inventoryPath()); err != nil {
+			t.Errorf("got %v, want an inventory", err)
+		}
+	})
+}

@@ -121,8 +121,11 @@ func (m *Models) watch(ctx context.Context) {
 				close(m.startupCleaned)
 			}
 
+			// A node that has just joined takes no inventory before it has the cluster's State, so it must scan again.
+			hasState := m.deps.State().Version > 0
+
 			// Deletions are checked again, because that needs the engine's folder, which this scan may be the first to find.
-			complete := m.stock.Rescan(ctx)
+			complete := m.stock.Rescan(ctx) && hasState
 			m.compareWithInventory()
 			m.removeLeftoverBases(ctx)
 
