@@ -22,7 +22,7 @@ const (
 	Overheating     FaultClass = "overheating"   // a part is too hot, or was slowed down because of that
 	Failing         FaultClass = "failing"       // the machine will probably be too hot or out of memory within minutes
 	PromptTruncated FaultClass = "prompt_cut"    // a client's prompt was longer than its num_ctx, or than the context window of every node
-	ModelsLost      FaultClass = "models_lost"   // an Ollama lists none of its models any more, and nothing shows that its owner deleted them
+	ModelsLost      FaultClass = "models_lost"   // all models of an Ollama have gone at once
 	PullFailed      FaultClass = "pull_failed"   // a pull for which no client waited has failed
 	UpdateFailed    FaultClass = "update_failed" // an update for which no client waited has failed
 
