@@ -187,6 +187,9 @@ const savedTokensPath = "gains.saved_tokens"
 func (n *node) history(t testing.TB, requests int) (entries []gjson.Result) {
 	eventually(t, fmt.Sprintf("the history has %d requests", requests), func() bool {
 		entries = gjson.Get(n.callAsAdmin(t, http.MethodGet, "/api/v1/history?limit=200", ""), "entries").Array()
+
+		// On a slow machine, a second node gets a speed probe, which no client has sent.
+		entries = slices.DeleteFunc(entries, func(e gjson.Result) bool { return e.Get("client").Str == "" })
 		return len(entries) == requests
 	})
 	slices.Reverse(entries)
