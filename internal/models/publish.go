@@ -35,6 +35,7 @@ type Published struct {
 	Fetches       []cluster.Fetch
 	FailedFetches []cluster.Fetch
 	Deletions     []cluster.Deletion
+	Loss          Loss
 	Footprints    map[string]*cluster.Footprint // by a model's digest
 	Damaged       map[string]bool               // digests of models with a damaged blob
 	Shared        map[string]int64              // bytes that a model shares with others, by its digest
@@ -121,8 +122,11 @@ func (m *Models) watch(ctx context.Context) {
 				close(m.startupCleaned)
 			}
 
+			// A node that has just joined takes no inventory before it has the cluster's State, so it must scan again.
+			hasState := m.deps.State().Version > 0
+
 			// Deletions are checked again, because that needs the engine's folder, which this scan may be the first to find.
-			complete := m.stock.Rescan(ctx)
+			complete := m.stock.Rescan(ctx) && hasState
 			m.compareWithInventory()
 			m.removeLeftoverBases(ctx)
 
@@ -288,6 +292,7 @@ func (m *Models) publishNow() {
 		Combined:   m.combinedNames(),
 		Files:      files,
 		Deletions:  m.inventory.deletions(),
+		Loss:       m.inventory.loss(),
 		Contained:  route.isolated && route.local,
 		NoCopies:   route.obstacle,
 	}
