@@ -277,7 +277,7 @@ func (c *cutResponse) check(t *testing.T, records int) bool {
 	if want := strings.NewReplacer("max_tokens", "length", "end_turn", "stop").Replace(whole.reason); want != "" && rest.reason != want {
 		t.Errorf("cut after %d records it ended by %q, want %q", records, rest.reason, want)
 	}
-	if prompt, output := resume.Count(a.Pieces, rest.prompt, rest.output); whole.output != 0 && (prompt+output != whole.prompt+whole.output || uncounted == 0 && output != whole.output) {
+	if prompt, output := rest.prompt-a.Pieces, a.Pieces+rest.output; whole.output != 0 && (prompt+output != whole.prompt+whole.output || uncounted == 0 && output != whole.output) {
 		t.Errorf("cut after %d records it counts %d and %d tokens, want %d and %d", records, prompt, output, whole.prompt, whole.output)
 	}
 	if len(whole.logprobs) > 0 && len(rest.logprobs) != len(whole.logprobs)-len(a.Text) {

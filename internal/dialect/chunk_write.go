@@ -168,7 +168,7 @@ func (t *chunkCodec) appendEnd(b []byte, end End) []byte {
 	}
 	usage = append(usage, '}')
 
-	usageSent := t.usageSent
+	lacksUsage := end.hasCounts() && !t.usageSent
 	if !t.finished {
 		reason := end.Reason
 		if reason == "" {
@@ -180,9 +180,9 @@ func (t *chunkCodec) appendEnd(b []byte, end End) []byte {
 
 		// A completion with the id of a chat comes from a llama-server, which always sends the counts with the finish reason.
 		finishUsage := t.emptyUsage
-		if t.form == Completions && bytes.HasPrefix(escapedText(t.id), []byte("chatcmpl-")) {
+		if t.form == Completions && end.hasCounts() && bytes.HasPrefix(escapedText(t.id), []byte("chatcmpl-")) {
 			finishUsage = usage
-			usageSent = true
+			lacksUsage = false
 		}
 		b = t.appendChoiceWithUsage(b, nil, reason, nil, finishUsage)
 
@@ -193,7 +193,7 @@ func (t *chunkCodec) appendEnd(b []byte, end End) []byte {
 		}
 	}
 
-	if t.wantsUsage && !usageSent {
+	if t.wantsUsage && lacksUsage {
 		b = t.appendChunk(b, func(b []byte) []byte { return append(b, "[]"...) }, usage)
 	}
 	return append(b, "data: [DONE]\n\n"...)

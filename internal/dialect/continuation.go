@@ -8,10 +8,11 @@ import (
 
 // Continuation writes the rest of a broken response: it appends the Events of another engine's response, which may be in a different API
 // format, to what the client has.
-// The client must not have a tool call yet, and gets each call only when it is complete.
+// The client gets each tool call only when it is complete. If it already has calls, the other response must begin with the same ones.
 type Continuation struct {
 	to       *Tracker
 	calls    callQueue
+	repeated callMatcher
 	rawItems bool   // both use the Responses API, so calls pass unchanged, including kinds that only it has
 	reason   string // the finish reason of the other response, as its engine named it
 }
@@ -24,15 +25,38 @@ func NewContinuation(t *Tracker, text, thinking []byte, from Form, tools map[str
 		r.keepTexts(End{Text: text, Thinking: thinking})
 		r.reportsLimit = !from.isNDJSON()
 	}
-	return &Continuation{to: t, calls: callQueue{names: tools}, rawItems: from == Responses && t.form == Responses}
+	return &Continuation{
+		to:       t,
+		calls:    callQueue{names: tools},
+		repeated: newCallMatcher(t.Calls(), tools),
+		rawItems: from == Responses && t.form == Responses,
+	}
 }
+
+var errOtherCalls = errors.New("it did not repeat the tool calls that were already sent")
 
 // Append appends the records for an Event. After the last Event the caller ends the response, with Reason. After an error the response
 // cannot go on.
 func (r *Continuation) Append(b []byte, ev Event) ([]byte, error) {
-	write := func(c callPiece) { b = r.to.appendCall(b, c) }
 	if ev.Reason != "" {
 		r.reason = ev.Reason
+	}
+
+	// Nothing is written until the other response has repeated the client's calls.
+	wasBehind := !r.repeated.caughtUp()
+	same := r.repeated.follow(&ev)
+	isBehind := !r.repeated.caughtUp()
+	movesOn := ev.Done || len(ev.Text)+len(ev.Thinking) > 0
+	if !same || (isBehind && movesOn) {
+		return b, errOtherCalls
+	}
+	if wasBehind {
+		ev.item = nil
+	}
+	write := func(c callPiece) {
+		if c.number >= len(r.repeated.want) {
+			b = r.to.appendCall(b, c)
+		}
 	}
 
 	// Text shows that the engine has finished its earlier tool calls, so they are written first.
@@ -51,6 +75,10 @@ func (r *Continuation) Append(b []byte, ev Event) ([]byte, error) {
 		if f := r.calls.add(c); f != nil {
 			return b, errors.New(f.message)
 		}
+	}
+
+	if isBehind {
+		return b, nil
 	}
 
 	// A complete call is sent at once, because the next one may take minutes.

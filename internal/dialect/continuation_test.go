@@ -47,7 +47,7 @@ func TestARestWithACallJoinsAResponseOfAnyForm(t *testing.T) {
 						}
 					}
 					got, _ := read(t, first.form, b.AppendEnd(b.sent, End{Reason: r.Reason()}))
-					if got.Text != Unescape(b.text)+rest.Text || !hasTheCall(got.Calls) || !b.HasCall() {
+					if got.Text != Unescape(b.text)+rest.Text || !hasTheCall(got.Calls) || len(b.Calls()) != 1 {
 						t.Errorf("%+v\nthe rest was %+v", got, rest)
 					}
 				})
@@ -56,27 +56,41 @@ func TestARestWithACallJoinsAResponseOfAnyForm(t *testing.T) {
 	}
 }
 
-func TestAResponseEndsProperlyAfterAWholeCallAndKnowsHalfOfOne(t *testing.T) {
+func TestAResponseIsRegeneratedAfterAWholeCallButNotAfterHalfOfOne(t *testing.T) {
 	t.Parallel()
 	for _, c := range toolCaptures(t) {
 		recs := split(t, c.form, c.stream)
 		want, _ := read(t, c.form, c.stream)
-		ended := 0
+		joined := 0
 		for n := 1; n < len(recs); n++ {
 			b := breakAfter(c, recs[:n])
-			if b.tool != (b.HalfCall() || b.HasCall()) {
-				t.Errorf("%s after %d: half %t, whole %t", c.name, n, b.HalfCall(), b.HasCall())
+			if b.tool != (b.HalfCall() || len(b.Calls()) > 0) {
+				t.Errorf("%s after %d: half %t, whole %d", c.name, n, b.HalfCall(), len(b.Calls()))
 			}
-			if !b.HasCall() || b.HalfCall() {
+			if !b.tool || b.Finished() {
 				continue
 			}
-			ended++
-			got, _ := read(t, c.form, b.AppendEnd(b.sent, End{Reason: "stop", Text: b.text, Thinking: b.thinking}))
-			if got.Calls == "" || !strings.HasPrefix(want.Calls, got.Calls) || got.Reason != want.Reason {
+
+			wasHalf := b.HalfCall()
+			r := NewReplay(b.Tracker, b.text, b.thinking)
+			var verdict Verdict
+			for _, rec := range otherIDs(c.form, recs) {
+				b.sent, _, verdict = r.Append(b.sent, rec)
+			}
+			if (verdict == Diverged) != wasHalf {
+				t.Errorf("%s after %d: got the verdict %d, want a divergence only after half a call", c.name, n, verdict)
+			}
+			if wasHalf {
+				continue
+			}
+
+			joined++
+			got, _ := read(t, c.form, b.sent)
+			if !hasTheCall(got.Calls) || got.Text != want.Text || got.Reason != want.Reason {
 				t.Errorf("%s after %d: %+v\nwant %+v", c.name, n, got, want)
 			}
 		}
-		if ended == 0 {
+		if joined == 0 {
 			t.Errorf("%s never has a whole call", c.name)
 		}
 	}

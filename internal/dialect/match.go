@@ -114,29 +114,39 @@ func (m *matcher) wantsHighSurrogate() bool {
 	return m.used == m.unit.n && len(m.want) > 0 && nextUnit(m.want).high != 0
 }
 
-// Repeat compares another node's response to the same request with the text that the client has. Unlike a Replay, it writes
-// nothing.
-type Repeat struct{ text, thinking matcher }
+// Repeat compares another node's response to the same request with what the client has. Unlike a Replay, it writes nothing.
+type Repeat struct {
+	text, thinking matcher
+	calls          callMatcher
+}
 
-// NewRepeat returns a Repeat for the client's escaped text and thinking, which must not change.
-func NewRepeat(text, thinking []byte) *Repeat {
-	return &Repeat{text: matcher{want: text}, thinking: matcher{want: thinking}}
+// NewRepeat returns a Repeat for the client's tool calls and its escaped text and thinking, which must not change. tools maps the other
+// engine's names of tools to the client's, where the two differ.
+func NewRepeat(text, thinking []byte, calls Calls, tools map[string]ToolName) *Repeat {
+	return &Repeat{text: matcher{want: text}, thinking: matcher{want: thinking}, calls: newCallMatcher(calls, tools)}
+}
+
+// CaughtUp reports whether the other response has repeated all that the client has.
+func (r *Repeat) CaughtUp() bool {
+	return r.text.caughtUp() && r.thinking.caughtUp() && r.calls.caughtUp()
 }
 
 // Follow compares a record of the other response. more reports that the other response has gone beyond what the client has, and same
 // that the two agree so far.
 func (r *Repeat) Follow(ev Event) (more, same bool) {
+	hadAllCalls := r.calls.caughtUp()
 	thinking, sameThinking := r.thinking.newText(ev.Thinking)
 	text, sameText := r.text.newText(ev.Text)
-	if !sameThinking || !sameText {
+	if !sameThinking || !sameText || !r.calls.follow(&ev) {
 		return false, false
 	}
 
-	// A response differs too if its text ends before it has repeated all that the client has.
-	textEnds := ev.Done || ev.Tool || ev.Reason != ""
-	caughtUp := r.text.caughtUp() && r.thinking.caughtUp()
-	if !caughtUp {
-		return false, !textEnds
+	// A response differs too if it goes on to something else before it has repeated all that the client has.
+	hasNewCall := (ev.Tool && hadAllCalls) || r.calls.isAhead()
+	ends := ev.Done || ev.Reason != ""
+	goesOn := len(text)+len(thinking) > 0 || hasNewCall || ends
+	if !r.CaughtUp() {
+		return false, !goesOn
 	}
-	return len(text)+len(thinking) > 0 || textEnds, true
+	return goesOn, true
 }

@@ -119,7 +119,8 @@ func (t *messagesCodec) appendEnd(b []byte, end End) []byte {
 			b = append(b, `,"stop_sequence":null`...)
 		}
 
-		// Without a count of the prompt here, the client keeps the one from message_start.
+		// Without a count of the prompt here, the client keeps the one from message_start. Anthropic's SDKs require output_tokens, so 0
+		// stands for a missing count.
 		b = append(b, `},"usage":{`...)
 		if end.Prompt > 0 {
 			b = appendInputTokens(b, end.Usage)

@@ -6,8 +6,8 @@ import (
 )
 
 // Replay joins a response that another node regenerates from the beginning onto what the client has. It drops the part that the client
-// has, and passes the rest on with the first response's ids. Only the text is compared, because the other node may split records and
-// escape characters differently.
+// has, and passes the rest on with the first response's ids. Only the text and the tool calls are compared, because the other node may
+// split records and escape characters differently.
 type Replay struct {
 	to               *Tracker // follows the client's response
 	other            *Tracker // follows the regenerated response
@@ -18,7 +18,7 @@ type Replay struct {
 	matchedBefore    int           // bytes of hadThinking that were matched before the last record
 	deliveredContent bool          // text or a tool call was delivered
 	restarted        *Continuation // writes the other response after a Restart
-	calledTool       bool          // the client has a tool call
+	afterCalls       *Continuation // writes the other response if the client has a tool call
 	diverged         bool
 	usage            Usage // from the other node
 }
@@ -36,15 +36,21 @@ const (
 // NewReplay returns a Replay into the response that t follows. text and thinking are what the client has, escaped. They must
 // not change.
 func NewReplay(t *Tracker, text, thinking []byte) *Replay {
-	return &Replay{
+	r := &Replay{
 		to:          t,
 		other:       NewTracker(t.form, t.wantsUsage),
 		text:        matcher{want: text},
 		thinking:    matcher{want: thinking},
 		hadText:     text,
 		hadThinking: thinking,
-		calledTool:  t.calledTool,
 	}
+	if t.calledTool {
+		r.afterCalls = NewContinuation(t, text, thinking, t.form, nil)
+	}
+
+	// No response can be joined to half a call.
+	r.diverged = t.HalfCall()
+	return r
 }
 
 // CaughtUp reports whether the other node has regenerated all that the client has.
@@ -84,6 +90,15 @@ func (r *Replay) deliver(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	if ok {
 		fresh.Text, ok = r.text.newText(ev.Text)
 	}
+
+	// The log probabilities would also cover text that the client already has.
+	if hasOldText(&ev, &fresh) {
+		fresh.Logprobs = nil
+	}
+	if ok && r.afterCalls != nil {
+		return r.deliverAfterCalls(b, rec, fresh)
+	}
+
 	verdict := Diverged
 	if ok {
 		verdict = r.decide(rec, &ev, &fresh)
@@ -104,19 +119,44 @@ func (r *Replay) deliver(b, rec []byte, ev Event) ([]byte, Event, Verdict) {
 	return r.to.AppendRecord(b, rec, fresh, r.other), fresh, Delivered
 }
 
+// deliverAfterCalls appends the new part of a record to a response that has a tool call. The record itself cannot be passed on, because
+// it may hold both a call that the client has and one that it lacks.
+func (r *Replay) deliverAfterCalls(b, rec []byte, fresh Event) ([]byte, Event, Verdict) {
+	hasNewCall := len(r.other.Calls()) > len(r.to.Calls())
+	goesOn := len(fresh.Text)+len(fresh.Thinking) > 0 || hasNewCall || fresh.Done
+	r.diverged = goesOn && !r.CaughtUp()
+	if r.diverged {
+		return b, fresh, Diverged
+	}
+
+	start := len(b)
+	b, err := r.afterCalls.Append(b, fresh)
+	switch {
+	case err != nil:
+		r.diverged = true
+		return b, fresh, Diverged
+	case fresh.Done:
+		end := End{Reason: r.afterCalls.Reason(), Usage: r.usage, CreatedAt: fresh.CreatedAt}
+		if r.to.form == Generate {
+			end.Context = member(rec, "context")
+		}
+		b = r.to.AppendEnd(b, end)
+	case len(b) == start:
+		return b, fresh, Suppressed
+	}
+	return b, fresh, Delivered
+}
+
+// hasOldText reports whether a record repeats text of the client's. fresh has only the record's new text.
+func hasOldText(ev, fresh *Event) bool {
+	return len(fresh.Text)+len(fresh.Thinking) < len(ev.Text)+len(ev.Thinking)
+}
+
 // decide returns the verdict on a record. fresh has only the record's new text.
 func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 	hasNewText := len(fresh.Text)+len(fresh.Thinking) > 0
-	hasOldText := len(fresh.Text)+len(fresh.Thinking) < len(ev.Text)+len(ev.Thinking)
-
-	// The log probabilities would also cover text that the client already has.
-	if hasOldText {
-		fresh.Logprobs = nil
-	}
-
 	role := r.classify(rec, ev)
-	callsAgain := ev.Tool && r.calledTool
-	if role == impossible || callsAgain {
+	if role == impossible {
 		return Diverged
 	}
 
@@ -140,7 +180,7 @@ func (r *Replay) decide(rec []byte, ev, fresh *Event) Verdict {
 		return Delivered
 	}
 
-	if hasOldText || !r.CaughtUp() {
+	if hasOldText(ev, fresh) || !r.CaughtUp() {
 		return Suppressed
 	}
 	return Delivered
@@ -153,7 +193,7 @@ func (r *Replay) Restart(b, rec []byte, ev Event) ([]byte, Event, bool) {
 	if !r.diverged || r.restarted != nil || r.to.finished {
 		return b, ev, false
 	}
-	if r.deliveredContent || r.calledTool || strings.TrimSpace(Unescape(r.hadText)) != "" {
+	if r.deliveredContent || r.afterCalls != nil || strings.TrimSpace(Unescape(r.hadText)) != "" {
 		return b, ev, false
 	}
 

@@ -79,12 +79,48 @@ func TestReplaysDeliverOnlyWhatIsNew(t *testing.T) {
 	}
 }
 
-func TestACallIsNotMadeTwice(t *testing.T) {
-	call := `{"message":{"role":"assistant","content":"","tool_calls":[{"function":{"name":"f"}}]},"done":false}` + "\n"
-	tr := NewTracker(Chat, false)
-	tr.Follow([]byte(call))
-	if b, _, v := NewReplay(tr, nil, nil).Append(nil, []byte(call)); v != Diverged || len(b) > 0 {
-		t.Errorf("verdict %d: %s", v, b)
+func TestAReplayMustRepeatTheCallsThatTheClientHas(t *testing.T) {
+	const (
+		stove     = `{"id":"1","function":{"name":"off","arguments":{"what":"<stove>"}}}`
+		sameStove = `{"id":"2","function":{"name":"off","arguments":{ "what": "\u003cstove\u003e" }}}`
+		oven      = `{"id":"2","function":{"name":"off","arguments":{"what":"oven"}}}`
+		door      = `{"id":"3","function":{"name":"lock","arguments":{}}}`
+		text      = `{"message":{"role":"assistant","content":"Done."},"done":false}` + "\n"
+		end       = `{"message":{"role":"assistant","content":""},"done":true,"done_reason":"stop"}` + "\n"
+	)
+	calls := func(list ...string) string {
+		return `{"message":{"role":"assistant","content":"","tool_calls":[` + strings.Join(list, ",") + `]},"done":false}` + "\n"
+	}
+
+	for name, row := range map[string]struct {
+		second   []string
+		diverges bool
+		doors    int
+	}{
+		"only the same call":       {second: []string{calls(sameStove), end}},
+		"a further call":           {second: []string{calls(sameStove), calls(door), end}, doors: 1},
+		"both calls in one record": {second: []string{calls(sameStove, door), end}, doors: 1},
+		"other arguments":          {second: []string{calls(oven), calls(door), end}, diverges: true},
+		"another order":            {second: []string{calls(door, sameStove), end}, diverges: true},
+		"text in its place":        {second: []string{text, end}, diverges: true},
+		"no call":                  {second: []string{end}, diverges: true},
+	} {
+		tr := NewTracker(Chat, false)
+		tr.Follow([]byte(calls(stove)))
+		r := NewReplay(tr, nil, nil)
+		var out []byte
+		var verdict Verdict
+		for _, rec := range row.second {
+			out, _, verdict = r.Append(out, []byte(rec))
+		}
+
+		got := string(out)
+		if (verdict == Diverged) != row.diverges || strings.Contains(got, `"done":true`) == row.diverges {
+			t.Errorf("%s: got the verdict %d and %q, want a divergence in place of the end: %t", name, verdict, got, row.diverges)
+		}
+		if strings.Contains(got, `"off"`) || strings.Count(got, `"lock"`) != row.doors {
+			t.Errorf("%s: got %q, want only %d calls of lock", name, got, row.doors)
+		}
 	}
 }
 

@@ -77,7 +77,7 @@ var oddEngines = []struct {
 	},
 	{
 		"no reason and no counts", eventsOf(ChatCompletions, append(chunksOf(`{"content":"a"}`, `{"content":"b"}`), "data: [DONE]")...),
-		meaning{Text: "ab", Reason: "stop", Output: 2},
+		meaning{Text: "ab", Reason: "stop"},
 	},
 	{"a stream that is called JSON", reply{form: ChatCompletions, body: callsOf("stop", wholeF).body}, called("stop", callF)},
 	{
@@ -91,9 +91,9 @@ var oddEngines = []struct {
 	{
 		"log probabilities in columns", eventsOf(Completions,
 			`data: {"choices":[{"text":"ab","finish_reason":"stop","logprobs":{"tokens":["a","b"],"token_logprobs":[null,-1],"top_logprobs":[null,{"b":-1}]}}]}`),
-		meaning{Text: "ab", Reason: "stop", Output: 2, Logprobs: []string{"a", "b"}},
+		meaning{Text: "ab", Reason: "stop", Logprobs: []string{"a", "b"}},
 	},
-	{"a refusal", eventsOf(ChatCompletions, chunksOf(`{"content":null,"refusal":"No."}`)[0], finishChunk("stop")), meaning{Text: "No.", Reason: "stop", Output: 1}},
+	{"a refusal", eventsOf(ChatCompletions, chunksOf(`{"content":null,"refusal":"No."}`)[0], finishChunk("stop")), meaning{Text: "No.", Reason: "stop"}},
 	{"LM Studio: empty names in later pieces", callsOf("tool_calls", halfF, `{"index":0,"id":"","function":{"name":"","arguments":"1}"}}`), called("stop", callF)},
 	{"id and name in every piece", callsOf("tool_calls", halfF, `{"index":0,"id":"a","function":{"name":"f","arguments":"1}"}}`), called("stop", callF)},
 	{"the whole call once more", callsOf("tool_calls", wholeF, wholeF), called("stop", callF)},

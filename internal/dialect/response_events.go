@@ -199,9 +199,6 @@ func (t *translation) end() *fault {
 		return f
 	}
 
-	if end.Output == 0 && !t.wholeBody {
-		end.Output = t.tokens
-	}
 	if t.asked.Form.isNDJSON() {
 		t.addDurations(&end)
 	}

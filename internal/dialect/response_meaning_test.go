@@ -300,6 +300,8 @@ func (u *understanding) response(data []byte) {
 	}
 	if r := e.Response; r.Usage != nil {
 		u.Prompt, u.Output, u.Cached = r.Usage.InputTokens, r.Usage.OutputTokens, r.Usage.InputTokensDetails.CachedTokens
+	}
+	if r := e.Response; r.Status == "completed" || r.Status == "incomplete" {
 		if u.Reason = "stop"; r.Status == "incomplete" {
 			u.Reason = strings.Replace(r.IncompleteDetails.Reason, "max_output_tokens", "length", 1)
 		}

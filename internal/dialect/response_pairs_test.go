@@ -223,7 +223,7 @@ func TestResponsesOfRealEnginesKeepTheirMeaning(t *testing.T) {
 		}
 		eachClient(t, name, func(t *testing.T, to Form, stream bool) {
 			got, want := engine.as(to, stream), want
-			if m := got.understood(t); want.Output == 0 { // nobody asked the engine for counts
+			if m := got.understood(t); want.Output == 0 { // nobody asked the engine for counts, but it may have sent timings
 				want.Prompt, want.Output, want.Cached = m.Prompt, m.Output, m.Cached
 			}
 			checkTranslation(t, want, got, stream)

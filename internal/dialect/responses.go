@@ -227,8 +227,8 @@ func (t *responsesCodec) forget(text, thinking int) {
 	}
 }
 
-// complete returns false while a tool call is unfinished.
-func (t *responsesCodec) complete() bool { return !t.halfCall() }
+// complete returns false, because only the last event says that the model is done. An item may be followed by others.
+func (*responsesCodec) complete() bool { return false }
 
 func (t *responsesCodec) halfCall() bool { return slices.ContainsFunc(t.items, item.isOpenCall) }
 
@@ -253,7 +253,6 @@ func (t *responsesCodec) addItem(e *responseEvent, ev *Event) {
 
 	t.items = append(t.items, it)
 	t.parts = len(t.items)
-	t.finished = false
 }
 
 // itemCall reads an item that calls a function. It returns false for other items.
@@ -308,30 +307,27 @@ func (t *responsesCodec) followMilestone(e *responseEvent, milestone itemEvents,
 		return
 	}
 	it.sent |= milestone
+	if it.kind != otherItem || milestone != itemDone {
+		return
+	}
 
-	switch {
-	case it.kind == otherItem && milestone == itemDone:
-		ev.Tool = true
-		ev.item = e.item
-		isWhole := !isIncomplete(e.item)
-		if isWhole {
-			it.raw = bytes.Clone(e.item)
-			// Only a call for the client has a call_id. The engine runs other tools itself, and then continues.
-			ev.ToolDone = member(e.item, "call_id") != nil
-		}
+	ev.Tool = true
+	ev.item = e.item
+	isWhole := !isIncomplete(e.item)
+	if isWhole {
+		it.raw = bytes.Clone(e.item)
+		// Only a call for the client has a call_id. The engine runs other tools itself, and then continues.
+		ev.ToolDone = member(e.item, "call_id") != nil
+	}
 
-		if c, isCall := itemCall(e.item, it.index); isCall {
-			c.Last = isWhole
-			// Arguments that came in deltas must not be reported twice.
-			if it.textLength > 0 {
-				c.Arguments = nil
-				c.Object = nil
-			}
-			t.addCall(ev, c)
+	if c, isCall := itemCall(e.item, it.index); isCall {
+		c.Last = isWhole
+		// Arguments that came in deltas must not be reported twice.
+		if it.textLength > 0 {
+			c.Arguments = nil
+			c.Object = nil
 		}
-	case it.kind == messageItem && milestone == textDone && !hasElements(member(t.object, "tools")):
-		// The request has no tools, so no call can follow the text.
-		t.finished = true
+		t.addCall(ev, c)
 	}
 }
 

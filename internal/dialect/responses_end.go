@@ -115,7 +115,7 @@ func (t *responsesCodec) appendResponse(b []byte, status string, output func([]b
 	if end == nil {
 		detail := appendString([]byte(`{"code":"server_error","message":`), fault)
 		values["error"] = append(detail, '}')
-	} else {
+	} else if end.hasCounts() {
 		values["usage"] = t.usageObject(end.Usage)
 	}
 

@@ -1,21 +1,24 @@
 package dialect
 
-import "strconv"
+import (
+	"slices"
+	"strconv"
+)
 
 // Tracker follows the records of one response, and remembers what it needs to write the rest. It does not keep the text, which
 // callers keep for Replay and AppendEnd. Only one goroutine may use it at a time.
 type Tracker struct {
 	codec      codec
 	form       Form
-	wantsUsage bool   // the client wants token counts in the stream
-	translated bool   // the Tracker writes a whole, translated response; otherwise it resumes an engine's response, in Ollama's style
-	begun      bool   // the response's ids are known
-	finished   bool   // the generation has ended, but closing records may follow
-	done       bool   // the response has its last record
-	calledTool bool   // the response has a tool call
-	wholeCall  bool   // at least one tool call is complete
-	calls      []Call // backing storage for Event.Calls
-	parts      int    // how many blocks or items the response has
+	wantsUsage bool    // the client wants token counts in the stream
+	translated bool    // the Tracker writes a whole, translated response; otherwise it resumes an engine's response, in Ollama's style
+	begun      bool    // the response's ids are known
+	finished   bool    // the generation has ended, but closing records may follow
+	done       bool    // the response has its last record
+	calledTool bool    // the response has a tool call
+	made       callLog // the tool calls that are complete
+	calls      []Call  // backing storage for Event.Calls
+	parts      int     // how many blocks or items the response has
 }
 
 // Follow reads a record: what Split cuts off, or the rest of a stream that has ended.
@@ -31,7 +34,7 @@ func (t *Tracker) Follow(rec []byte) (ev Event) {
 
 	t.done = t.done || ev.Done
 	t.calledTool = t.calledTool || ev.Tool
-	t.wholeCall = t.wholeCall || ev.ToolDone
+	t.made.follow(&ev)
 	return ev
 }
 
@@ -42,8 +45,8 @@ func (t *Tracker) Forget(text, thinking int) { t.codec.forget(text, thinking) }
 // Finished reports whether the client has the whole response, but perhaps not its closing records. AppendEnd can write these.
 func (t *Tracker) Finished() bool { return t.done || (t.finished && t.codec.complete()) }
 
-// HasCall reports whether the response has a whole call of a tool that the client runs.
-func (t *Tracker) HasCall() bool { return t.wholeCall }
+// Calls returns the response's complete tool calls. Later records do not change the result.
+func (t *Tracker) Calls() Calls { return slices.Clip(t.made.whole) }
 
 // HalfCall reports whether a tool call has begun and is not whole. Such a response must not get a proper end.
 func (t *Tracker) HalfCall() bool { return t.codec.halfCall() }

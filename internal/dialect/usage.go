@@ -17,6 +17,9 @@ type Usage struct {
 	Load, Prefill, Eval, Total time.Duration // from the /api forms; a llama-server has only Prefill and Eval
 }
 
+// hasCounts reports whether an engine has counted any tokens. If not, a response leaves its usage out wherever its format allows that.
+func (u Usage) hasCounts() bool { return u.Prompt+u.Output > 0 }
+
 // Usage returns the cost of a response that is one body, as far as the body reports it.
 func (f Form) Usage(body []byte) Usage {
 	var ev Event

@@ -277,19 +277,6 @@ func kindOfRejection(status int, regenerates bool) failover.Kind {
 	return failover.Rejected
 }
 
-// kindOfSilence returns Silent while the engine may still be generating a tool call, and Hung after that.
-func (s *stream) kindOfSilence(silent time.Duration) failover.Kind {
-	longest := s.longestSilence()
-	if s.g.unresponsive(s.current.target) {
-		longest = s.g.cfg().Stall.Ceiling
-	}
-
-	if silent >= longest {
-		return failover.Hung
-	}
-	return failover.Silent
-}
-
 // noLease classifies an error of Gateway.lease.
 func noLease(err error) *failure {
 	switch {

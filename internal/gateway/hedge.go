@@ -86,9 +86,9 @@ func (g *Gateway) overtake(req *request, a *attempt, silent cluster.Target) *fai
 // hedgeStream returns a hedge for a stream whose engine is silent in the middle, or nil.
 func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 	a := s.current
-	switch failover.Decide(s.state(), s.kindOfSilence(silent)).Action {
-	case failover.EndTurn:
-		// No second engine is needed, because the gateway can end the response itself.
+	switch failover.Decide(s.state(), failover.Silent).Action {
+	case failover.Close:
+		// No second engine is needed, because the model has already ended its turn.
 		return func(context.Context) (*continuation, *failure) { return onlyEnd(), nil }
 	case failover.Relay:
 		return nil

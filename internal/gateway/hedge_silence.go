@@ -110,14 +110,11 @@ func (s *stream) expectedSilence() time.Duration {
 		return s.g.beforeFirstToken(s.req, a)
 	case !s.mayBeSilent() || s.tracker.Finished():
 		return 0
-	case s.calls.whole && !s.sink.aggregates():
-		// After a tool call, a hedge could only end the turn, and would lose the next call that this engine may be generating.
-		return s.longestSilence()
 	}
 	return silenceMargin * s.g.cfg().Stall.Ceiling
 }
 
-// longestSilence returns the silence after which a response may end without the tool call that its engine might still be generating.
+// longestSilence returns the silence after which another engine may end a response, although the first might still be generating a call.
 func (s *stream) longestSilence() time.Duration {
 	const (
 		minSilence    = 10 * time.Minute

@@ -83,7 +83,7 @@ func (j *job) do(action failover.Action) *failure {
 		return j.move()
 	case failover.Switch:
 		return j.switchTo(j.cause.next)
-	case failover.EndTurn:
+	case failover.Close:
 		return j.switchTo(onlyEnd())
 	case failover.Relay, failover.RelayToEnd:
 		j.stay(action == failover.RelayToEnd)

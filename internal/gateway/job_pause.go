@@ -289,7 +289,7 @@ func (j *job) unpause() *failure {
 		return failed
 	case next.attempt == nil:
 		// The response lacks only its closing records.
-		s.writeEnd(s.missingEnd(next.count))
+		s.writeEnd(s.missingEnd(next))
 		return nil
 	}
 

@@ -30,9 +30,14 @@ type continuation struct {
 	format   *resume.Format              // the JSON format that the whole text must have; nil if there is none, or vet has checked it
 	tools    map[string]dialect.ToolName // the tools that a translation has renamed
 
-	// contextOf asks the engine for the field "context" of /api/generate for a response with this text, and returns nil if there is none.
-	// Only the methods Raw and Probe set it.
-	contextOf func(text string) []byte
+	// context is the field "context" of /api/generate once it is known, or nil. A response with needsContext must not end without one.
+	context      []byte
+	needsContext bool
+
+	// countPrompt asks an engine for the number of tokens in the client's prompt, and returns 0 if it does not tell.
+	countPrompt func(*cluster.Lease) int
+	// measure asks the engine for the counts and the context of a response with this text. Only the methods Raw and Probe set it.
+	measure func(text string) (_ tokenCount, context []byte)
 }
 
 // onlyEnd returns the continuation of a response that lacks only its closing records.
@@ -181,6 +186,9 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 		return nil, failed
 	case !next.isStream:
 		return nil, r.closeRejected(next, failed)
+	case next.method == resume.Replay && r.truncatesOtherwise(next.window) && r.mustRepeatOutput():
+		next.drop()
+		return nil, failedAt(next.target, errOtherTruncation)
 	case next.method == resume.Replay:
 		return next, nil
 	}
@@ -190,6 +198,23 @@ func (r *resumer) continueOn(ctx context.Context, granted grant, h hedging) (*co
 		return nil, r.closeUnfit(ctx, next, err)
 	}
 	return next, nil
+}
+
+const errOtherTruncation = refusedError(
+	"its context window truncates the prompt differently, so it would not generate the same response again",
+)
+
+// truncatesOtherwise reports whether the prompt was truncated, and an engine with this context window would keep another part of it.
+func (r *resumer) truncatesOtherwise(window int) bool {
+	before := int(r.x.progress.truncated.Load())
+	return before > 0 && window > 0 && window != before
+}
+
+// mustRepeatOutput reports whether a regenerated response has to begin with output that the client already has.
+func (r *resumer) mustRepeatOutput() bool {
+	keepsThinking := len(r.thinking) > 0 && r.g.cfg().Resume.Thinking != thinkingRestart
+	hasOutput := keepsThinking || len(trimmed(r.text)) > 0 || r.calls.hasWhole()
+	return hasOutput && !r.mayStartOver
 }
 
 // resumePlan is how one engine will resume a response.

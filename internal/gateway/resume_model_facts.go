@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
 	"time"
@@ -32,8 +33,8 @@ func (r *resumer) render(ctx context.Context, lease *cluster.Lease, path string,
 }
 
 // askForContext returns the field "context" of /api/generate, the token IDs of prompt and response, or nil. It is for a response that the
-// gateway has ended itself. The request is cheap, because the engine has the prompt and the text in its KV cache.
-func (r *resumer) askForContext(lease *cluster.Lease, prompt rawPrompt, whole resume.Response) []byte {
+// gateway has ended itself.
+func (r *resumer) askForContext(ctx context.Context, lease *cluster.Lease, prompt rawPrompt, whole resume.Response) []byte {
 	whole, hasContext := resume.ToContext(whole, prompt.facts)
 	if !hasContext {
 		return nil
@@ -42,12 +43,19 @@ func (r *resumer) askForContext(lease *cluster.Lease, prompt rawPrompt, whole re
 	var reply []byte
 	body, err := prompt.continued(whole)
 	if err == nil {
-		reply, err = r.fetch(r.x.ctx, lease, r.promptRequest(dialect.GenerateRoute, body), maxRecord, unknownLength)
+		reply, err = r.fetch(ctx, lease, r.promptRequest(dialect.GenerateRoute, body), maxRecord, unknownLength)
 	}
 	if err != nil {
-		r.g.deps.Log.Warn("cannot get the context of a response; ending it without one", "id", r.x.id, "node", lease.Name(), "why", err)
+		r.g.deps.Log.Warn("cannot get the context of a response", "id", r.x.id, "node", lease.Name(), "why", err)
 	}
-	return contextIn(reply)
+
+	// An Ollama generates at least one token. Unless that has ended the response, it is in the context, but the client does not have it.
+	tokens := contextIn(reply)
+	generated := gjson.GetBytes(reply, "response").Str + gjson.GetBytes(reply, "thinking").Str
+	if last := bytes.LastIndexByte(tokens, ','); last >= 0 && generated != "" {
+		return append(tokens[:last], ']')
+	}
+	return tokens
 }
 
 // contextIn returns a copy of the context in a record of /api/generate, or nil.

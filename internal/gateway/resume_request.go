@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"context"
+	"errors"
 	"fmt"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -30,12 +31,13 @@ func (r *resumer) chooseMethod(
 			return nil, cannotResumeError(why)
 		}
 
-		*next = continuation{method: method, tools: next.tools}
+		*next = continuation{method: method, tools: next.tools, needsContext: resume.NeedsContext(before)}
+		next.countPrompt = func(on *cluster.Lease) int { return r.countPrompt(r.x.ctx, on) }
 		var req *request
 		var err error
 		switch method {
 		case resume.Finish:
-			return nil, nil
+			err = r.prepareFinish(ctx, lease, next, before, facts)
 		case resume.None, resume.Replay:
 			// None gets here only if the client has nothing yet, so the response may start over.
 			next.method = resume.Replay
@@ -69,7 +71,9 @@ func (r *resumer) responseFor(to cluster.Target, memory *reservation) (resume.Re
 		Text:            dialect.Unescape(r.text),
 		Thinking:        dialect.Unescape(r.thinking),
 		Pieces:          r.tokens,
-		HasToolCall:     r.calls.whole || r.calls.half,
+		HasToolCall:     r.calls.hasWhole(),
+		HasHalfCall:     r.calls.half,
+		Unsent:          r.mayStartOver,
 		HasOtherContent: r.hasOtherContent,
 		Suspect:         r.hidden.count > 0,
 		Refused:         resume.Methods(r.refused.Load()),
@@ -95,6 +99,37 @@ func (r *resumer) responseFor(to cluster.Target, memory *reservation) (resume.Re
 	before.Path = route
 	before.Body = t.Body.Bytes()
 	return before, t.Tools, nil
+}
+
+// prepareFinish asks the engine for what the last record of a response at its token limit has: the prompt's count, and the context.
+func (r *resumer) prepareFinish(
+	ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts,
+) error {
+	next.count.prompt = r.countPrompt(ctx, lease)
+
+	// The context needs the prompt with which the response would go on if it had no limit.
+	before.Refused |= resume.Finish.Set()
+	method, _ := resume.Decide(before, facts)
+	_, hasContext := resume.ToContext(before, facts)
+	if !hasContext || (method != resume.Raw && method != resume.Probe) {
+		return next.keepContext(nil)
+	}
+	prompt, err := r.rawPrompt(ctx, lease, method, before, facts)
+	if err != nil {
+		return next.keepContext(nil)
+	}
+	return next.keepContext(r.askForContext(ctx, lease, prompt, before))
+}
+
+var errNoContext = errors.New("it returned no context, which the next prompt needs")
+
+// keepContext keeps the context for the response's last record. It fails if there is none although the client needs one.
+func (c *continuation) keepContext(context []byte) error {
+	c.context = context
+	if context == nil && c.needsContext {
+		return errNoContext
+	}
+	return nil
 }
 
 // prefillRequest makes the request for the method Prefill.
@@ -158,17 +193,17 @@ func (r *resumer) rawRequest(
 	r.x.counted.Store(int64(cluster.BoundedTokens(next.count.prompt + before.Pieces)))
 	if hasLimit && before.Pieces >= limit {
 		next.method = resume.Finish
-		return nil, nil
+		return nil, next.keepContext(r.askForContext(ctx, lease, prompt, before))
 	}
 
 	body, err := prompt.continued(before)
 	if err != nil {
 		return nil, err
 	}
-	next.contextOf = func(text string) []byte {
+	next.measure = func(text string) (tokenCount, []byte) {
 		whole := before
 		whole.Text = text
-		return r.askForContext(lease, prompt, whole)
+		return r.recount(r.x.ctx, lease, prompt, whole, true), r.askForContext(r.x.ctx, lease, prompt, whole)
 	}
 	return r.promptRequest(dialect.GenerateRoute, body), nil
 }

@@ -138,7 +138,7 @@ func (c *continued) read(record []byte) (dialect.Event, bool) {
 	return e, writesOn
 }
 
-// endAfterDocument stops the engine, and ends the response with the figures that the gateway has measured.
+// endAfterDocument stops the engine, and ends the response where its grammar would have.
 func (c *continued) endAfterDocument() {
 	s := c.s
 	next := c.next
@@ -146,18 +146,25 @@ func (c *continued) endAfterDocument() {
 	next.cancel(nil)
 	s.abandon()
 
-	s.used = s.earlier.addTo(dialect.Usage{
-		Prompt: next.count.prompt,
-		Output: s.tokens + max(next.count.response-c.before, 0),
-		Eval:   max(next.lastToken-next.firstToken+s.gaps.mean(), 1),
-	})
-	end := dialect.End{Reason: "stop", Usage: s.used}
-	if next.parse != nil {
-		// The engine was stopped before its last record, which has the field "context" of /api/generate, so it is asked for that.
-		end.Context = next.contextOf(string(c.text))
+	s.used = s.earlier.addTo(dialect.Usage{Eval: max(next.lastToken-next.firstToken+s.gaps.mean(), 1)})
+
+	// The engine was stopped before its last record, which has the counts and the field "context" of /api/generate, so it is asked for them.
+	var count tokenCount
+	var context []byte
+	if next.measure != nil {
+		count, context = next.measure(string(c.text))
 	}
+	if count.response > 0 {
+		s.used.Prompt = count.prompt
+		s.used.Output = count.response
+	}
+
 	s.g.refresh(s.x.ctx, s.req, next.target)
-	s.writeEnd(end)
+	if err := next.keepContext(context); err != nil {
+		s.failToResume(err)
+		return
+	}
+	s.writeEnd(dialect.End{Reason: "stop", Usage: s.used, Context: next.context})
 }
 
 // keep appends a JSON-escaped piece to the text, and returns it. Anything after the end of the document is cut off.
@@ -195,17 +202,28 @@ func (c *continued) add(record []byte, e dialect.Event) (err error) {
 	if err != nil || !e.Done {
 		return err
 	}
+	return c.end(record, e)
+}
 
+// end writes the closing records for the engine's last one.
+func (c *continued) end(record []byte, e dialect.Event) error {
+	s := c.s
+	next := c.next
+	if err := next.keepContext(contextIn(record)); err != nil {
+		return err
+	}
+
+	// Only a count of the client's prompt shows how much of the engine's prompt was the earlier output.
 	next.count.addTo(&next.outcome)
+	if next.count.prompt == 0 && next.outcome.PromptTokens > 0 {
+		next.count.prompt = next.countPrompt(next.lease)
+	}
 	s.used = s.earlier.addTo(next.count.usage(c.before, next.outcome))
-	end := dialect.End{Reason: c.rest.Reason(), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt)}
+	end := dialect.End{Reason: c.rest.Reason(), Usage: s.used, CreatedAt: bytes.Clone(e.CreatedAt), Context: next.context}
 
 	// If the model has gone on after the document, it may have reached its token limit there. With a grammar it would have stopped before.
 	if c.dropped > 0 {
 		end.Reason = "stop"
-	}
-	if next.parse != nil {
-		end.Context = contextIn(record)
 	}
 	s.sink.write(func(b []byte) []byte { return s.tracker.AppendEnd(b, end) })
 	return nil

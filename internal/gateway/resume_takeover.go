@@ -27,9 +27,7 @@ func (r *resumer) takeOver(ctx context.Context, granted grant) (*continuation, *
 
 	var err error
 	switch {
-	case next.method != resume.Replay:
-		err = next.readUntil(func(e dialect.Event) (bool, error) { return e.HasOutput(), nil })
-	case r.mayStartOver:
+	case next.method == resume.Replay && r.mayStartOver:
 		// The client has nothing yet, so the texts need not match. The new one only has to be as long.
 		tokens := 0
 		err = next.readUntil(func(e dialect.Event) (bool, error) {
@@ -37,7 +35,7 @@ func (r *resumer) takeOver(ctx context.Context, granted grant) (*continuation, *
 			return tokens >= r.tokens || e.Done, nil
 		})
 	default:
-		err = next.readUntil(r.followReplay())
+		err = next.readUntil(r.followUntilNew(next))
 	}
 
 	if err != nil {
@@ -76,8 +74,8 @@ func (r *resumer) outrun(ctx context.Context, granted grant, mayEnd bool) (*cont
 // continuation adds output for which it is worth giving up the first engine.
 func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) {
 	isNew := func(dialect.Event) (bool, error) { return true, nil }
-	if next.method == resume.Replay && !r.mayStartOver {
-		isNew = r.followReplay()
+	if !r.mayStartOver {
+		isNew = r.followUntilNew(next)
 	}
 
 	// Where the first engine may be generating a tool call, mere text is no substitute for it.
@@ -93,7 +91,7 @@ func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) 
 			return true, nil
 		}
 		// If the response starts over after a complete call, its first call is nothing new, so it is read to its end.
-		if r.mayStartOver && r.calls.whole {
+		if r.mayStartOver && r.calls.hasWhole() {
 			return false, nil
 		}
 		// The call must be complete, because some engines send its name at once, and then fall silent.
@@ -114,11 +112,11 @@ func (r *resumer) mayBeginCall() bool {
 	return size > 0 && !isMidSentence
 }
 
-// followReplay returns a function that follows the records of a regenerated response. That function returns true from
-// the first record that is new to the client.
-func (r *resumer) followReplay() func(dialect.Event) (bool, error) {
-	repeat := dialect.NewRepeat(r.text, r.thinking)
-	mayThinkAgain := r.g.cfg().Resume.Thinking == thinkingRestart && len(trimmed(r.text)) == 0
+// followUntilNew returns a function that follows the records of a continuation. That function returns true from the first record that
+// is new to the client.
+func (r *resumer) followUntilNew(next *continuation) func(dialect.Event) (bool, error) {
+	repeat := r.repeatBy(next)
+	mayThinkAgain := r.g.cfg().Resume.Thinking == thinkingRestart && len(trimmed(r.text)) == 0 && !r.calls.hasWhole()
 	isAhead := false
 	isSame := true
 
@@ -137,4 +135,12 @@ func (r *resumer) followReplay() func(dialect.Event) (bool, error) {
 		}
 		return isAhead, nil
 	}
+}
+
+// repeatBy returns a Repeat for what a continuation generates again. That is the client's tool calls, and with Replay also its text.
+func (r *resumer) repeatBy(next *continuation) *dialect.Repeat {
+	if next.method == resume.Replay {
+		return dialect.NewRepeat(r.text, r.thinking, r.calls.whole, nil)
+	}
+	return dialect.NewRepeat(nil, nil, r.calls.whole, next.tools)
 }

@@ -20,7 +20,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/google/go-cmp/cmp"
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
@@ -449,7 +448,7 @@ func thinkingToolsFormatsAndTokenizersGoOn(t *testing.T, l layout) {
 			if got.text != want.text || got.thinking != want.thinking || got.tools != want.tools || got.ends != 1 || got.failures != 0 {
 				t.Errorf("%s, cut after %d: %+v\nwant %+v\n%s", tc.name, after, got, want, text)
 			}
-			if limit := after == 25; !limit && want.prompt > 0 && (got.prompt != want.prompt || got.output != want.output) {
+			if want.prompt > 0 && (got.prompt != want.prompt || got.output != want.output) {
 				t.Errorf("%s, cut after %d: counts %d+%d, want %d+%d", tc.name, after, got.prompt, got.output, want.prompt, want.output)
 			}
 		}
@@ -505,82 +504,6 @@ func TestThinkingThatDivergesBeginsAnewOrIsAnError(t *testing.T) {
 			t.Errorf("%s: %d restarted, %d failed", how, restarted, failed)
 		}
 	}
-}
-
-func TestAfterAWholeToolCallTheTurnEndsProperly(t *testing.T) {
-	const tools = `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`
-	h := newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Length = 40 })
-	_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
-	pieces := strings.Count(text, "\n") - 1
-	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: pieces})
-	_, text = h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "CALL it", tools))
-	if got := listen(t, "/api/chat", text); got.failures != 0 || got.ends != 1 || got.tools != "call " || got.reason != "stop" {
-		t.Errorf("%+v\n%s", got, text)
-	}
-}
-
-func TestAMessageThatBreaksAfterItsToolCallCountsItsPrompt(t *testing.T) {
-	const body = `{"model":"tools","stream":true,"max_tokens":40,"messages":[{"role":"user","content":"CALL it"}],` +
-		`"tools":[{"name":"weather","input_schema":{"type":"object"}}]}`
-	hasCount := regexp.MustCompile(`"input_tokens":[1-9]`)
-
-	synctest.Test(t, func(t *testing.T) {
-		h := newSimulatedCluster(t, 1, nil, func(c *enginetest.Config) { c.Length = 40 })
-		ended := 0
-		for after := range 12 {
-			h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: after + 1})
-			_, text := h.ask(t, "/v1/messages", body)
-			if !strings.Contains(text, `"stop_reason":"tool_use"`) {
-				continue
-			}
-
-			ended++
-			if !hasCount.MatchString(text) {
-				t.Errorf("got no count of the prompt in %s", text)
-			}
-		}
-		if ended == 0 {
-			t.Error("got no response with a call, want one")
-		}
-	})
-}
-
-// /v1/responses repeats a call's arguments in three events.
-func TestAResponseThatBreaksAfterItsToolCallHasPlausibleCounts(t *testing.T) {
-	const (
-		body = `{"model":"tools","stream":true,"input":"CALL it","tools":[{"type":"function","name":"weather","parameters":{}}]}`
-		// The response has four tokens of text, and a call of about 24 bytes.
-		most = 13
-	)
-	synctest.Test(t, func(t *testing.T) {
-		h := newSimulatedCluster(t, 1, nil, func(c *enginetest.Config) { c.Length = 40 })
-		_, whole := h.ask(t, "/v1/responses", strings.Replace(body, "true", "false", 1))
-		wholeOutput := gjson.Get(whole, "usage.output_tokens").Int()
-
-		estimates := 0
-		for after := range 12 {
-			h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: after + 1})
-			_, text := h.ask(t, "/v1/responses", body)
-			response := gjson.Get(text[strings.LastIndex(text, "data: ")+len("data: "):], "response")
-			usage := response.Get("usage")
-			if !usage.IsObject() || !response.Get(`output.#(type=="function_call")`).Exists() {
-				continue
-			}
-
-			if usage.Get("output_tokens").Int() != wholeOutput {
-				estimates++
-			}
-			if usage.Get("input_tokens").Int() == 0 {
-				t.Errorf("got the usage %s, want an estimate of the prompt", usage)
-			}
-			if got := usage.Get("output_tokens").Int(); got > most {
-				t.Errorf("got an estimate of %d output tokens, want at most %d", got, most)
-			}
-		}
-		if estimates == 0 {
-			t.Error("got no response that broke after its call, want one")
-		}
-	})
 }
 
 func TestAStreamGoesOnThreeTimesAndThenSaysWhyNot(t *testing.T) {

@@ -13,7 +13,8 @@ import (
 )
 
 // A resumed response must report the token counts and durations of the whole, although its last engine has generated only the rest, and
-// has seen the earlier text as a part of its prompt. This file works these figures out.
+// has seen the earlier text as a part of its prompt. This file works these figures out from the engines' own. Where these do not cover
+// the whole response, it gets no counts.
 
 // tokenCount is what an Ollama has counted before it continues a response. The number of records is no substitute: one record with an
 // emoji or a Chinese character often has three tokens. A zero means that the value was not counted.
@@ -57,9 +58,7 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 			c, err = resume.ReadCount(reply)
 		}
 		if err != nil {
-			r.g.deps.Log.Debug(
-				"cannot count tokens; counting each stream chunk as one token", "id", r.x.id, "node", lease.Name(), "why", err,
-			)
+			r.g.deps.Log.Debug("cannot count tokens", "id", r.x.id, "node", lease.Name(), "why", err)
 		}
 		return c
 	}
@@ -85,6 +84,46 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	return count
 }
 
+// countPrompt has an engine count the tokens of the client's prompt at the end of a response, when it usually has them in its KV cache.
+// It returns 0 if that fails or takes long. A fallback provider is not asked, because it would charge for the prompt again.
+func (r *resumer) countPrompt(ctx context.Context, lease *cluster.Lease) int {
+	if lease.IsFallback() {
+		return 0
+	}
+	ctx, cancel := context.WithTimeout(ctx, r.g.cfg().Stall.Floor)
+	defer cancel()
+
+	tokens, err := r.askForPromptTokens(ctx, lease)
+	if err != nil {
+		r.g.deps.Log.Debug("cannot count the prompt's tokens; leaving the counts out", "id", r.x.id, "node", lease.Name(), "why", err)
+	}
+	return tokens
+}
+
+func (r *resumer) askForPromptTokens(ctx context.Context, lease *cluster.Lease) (int, error) {
+	memory := reservation{budget: &r.g.bodies}
+	defer memory.release()
+	facts, err := r.facts(ctx, lease)
+	if err != nil {
+		return 0, err
+	}
+	before, _, err := r.responseFor(lease.Target, &memory)
+	if err != nil {
+		return 0, err
+	}
+	body, err := resume.CountBody(before, facts)
+	if err != nil {
+		return 0, err
+	}
+
+	// The body is set as text, because the engine's name for the model may still have to be substituted in it.
+	d := r.req.derive(before.Path, nil)
+	d.setText(body.Bytes())
+	reply, err := r.fetch(ctx, lease, d.done(), maxRecord, unknownLength)
+	form, _ := dialect.FormOf(before.Path)
+	return form.Usage(reply).Prompt, err
+}
+
 // addTo adds the count's prefill to the outcome of the continuation, which found those tokens in the cache. Otherwise the scheduler would
 // learn that the node's prefill takes no time.
 func (c tokenCount) addTo(o *cluster.Outcome) {
@@ -96,11 +135,18 @@ func (c tokenCount) addTo(o *cluster.Outcome) {
 	}
 }
 
+// atLimit returns the counts of a response that has reached its token limit with this many records.
+func (c tokenCount) atLimit(records int) dialect.Usage {
+	if c.prompt == 0 {
+		return dialect.Usage{}
+	}
+	return dialect.Usage{Prompt: c.prompt, Output: max(records, c.response)}
+}
+
 // usage returns the counts of the whole response. records is how many the client had before the continuation, whose outcome is rest.
 func (c tokenCount) usage(records int, rest cluster.Outcome) dialect.Usage {
 	u := dialect.Usage{Load: rest.Load, Prefill: rest.Prefill, Eval: rest.Eval, Total: rest.Total}
-	if c.prompt == 0 {
-		u.Prompt, u.Output = resume.Count(records, rest.PromptTokens, rest.OutputTokens)
+	if c.prompt == 0 || rest.PromptTokens == 0 {
 		return u
 	}
 

@@ -5,6 +5,7 @@ import (
 	"testing/synctest"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -21,6 +22,7 @@ func TestCountsAndLimitsHoldWhenARecordHasSeveralTokens(t *testing.T) {
 		{"a token of the tokenizer's own", "/api/generate", "bos", `"options":{"num_predict":30}`, []int{5}},
 		{"OpenAI", "/v1/chat/completions", "m", `"stream":true,"max_tokens":30,"stream_options":{"include_usage":true}`, []int{5}},
 		{"responses", "/v1/responses", "m", `"stream":true,"max_output_tokens":30`, []int{5}},
+		{"tools", "/api/chat", "tools", `"tools":[{"type":"function","function":{"name":"f"}}]`, []int{5}},
 		{"Anthropic", "/v1/messages", "m", `"stream":true`, []int{5}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -60,11 +62,22 @@ func TestUsageOfAContinuedResponse(t *testing.T) {
 	}{
 		{"records with several tokens", 20, 45, 20, 25},
 		{"two tokens that are read as one", 20, 29, 20, 10},
-		{"an engine that did not count", 0, 30, 20, 10},
 	} {
 		u := tokenCount{prompt: tc.counted}.usage(10, cluster.Outcome{PromptTokens: tc.read, OutputTokens: 7})
 		if u.Prompt != tc.wantPrompt || u.Output != tc.wantBegun+7 {
 			t.Errorf("%s: %d and %d tokens, want %d and %d", tc.name, u.Prompt, u.Output, tc.wantPrompt, tc.wantBegun+7)
+		}
+	}
+}
+
+func TestCountsThatNoEngineHasConfirmedAreLeftOut(t *testing.T) {
+	for name, u := range map[string]dialect.Usage{
+		"the prompt was not counted":   tokenCount{}.usage(10, cluster.Outcome{PromptTokens: 30, OutputTokens: 7}),
+		"the last engine reports none": tokenCount{prompt: 20}.usage(10, cluster.Outcome{}),
+		"at the token limit":           tokenCount{}.atLimit(10),
+	} {
+		if u.Prompt != 0 || u.Output != 0 {
+			t.Errorf("%s: got %d and %d tokens, want none", name, u.Prompt, u.Output)
 		}
 	}
 }

@@ -31,9 +31,11 @@ const (
 
 // toolCalls says which tool calls a response has.
 type toolCalls struct {
-	whole bool // at least one call is complete
+	whole dialect.Calls
 	half  bool // a call has begun, and is not complete
 }
+
+func (c toolCalls) hasWhole() bool { return len(c.whole) > 0 }
 
 // add appends the content of one record, which is a line or an event of the stream. earlierTokens is how many tokens other engines had
 // generated before the present one took over. If the transcript outgrows maxBytes, it drops its text and only goes on counting.

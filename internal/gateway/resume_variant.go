@@ -54,15 +54,10 @@ func (j *job) leaseVariant(excluded []cluster.EngineID) (grant, error) {
 // checkVariant refuses to have another variant repeat what the client already has. The attempt would end the response with an error,
 // although an identical replica may be about to come back.
 func (r *resumer) checkVariant(granted grant, method resume.Method) error {
-	if !granted.isVariant() || method != resume.Replay {
-		return nil
+	if granted.isVariant() && method == resume.Replay && r.mustRepeatOutput() {
+		return errVariantDiffers
 	}
-
-	hasNoThinking := len(r.thinking) == 0 || r.g.cfg().Resume.Thinking == thinkingRestart
-	if r.mayStartOver || (hasNoThinking && len(trimmed(r.text)) == 0) {
-		return nil
-	}
-	return errVariantDiffers
+	return nil
 }
 
 // isVariant reports whether the leased engine has another variant than the one that the claim prefers.

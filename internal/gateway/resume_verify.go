@@ -35,13 +35,18 @@ func (r *resumer) vet(next *continuation, before resume.Response, facts resume.F
 	defer silent.Stop()
 
 	whole := []byte(before.Text)
+	repeat := r.repeatBy(next)
 	return next.readUntil(func(e dialect.Event) (bool, error) {
 		e = next.corrected(e)
 		if strings.TrimSpace(dialect.Unescape(e.Thinking)) != "" {
 			return false, methodError("it started thinking again, or treats the continuation as thinking")
 		}
+		if _, same := repeat.Follow(e); !same {
+			return false, methodError("it did not repeat the tool calls that were already sent")
+		}
 		if format == nil {
-			return len(e.Text) > 0 || e.Tool || e.Done, nil
+			hasBegun := len(e.Text) > 0 || e.Tool || e.Done
+			return hasBegun && repeat.CaughtUp(), nil
 		}
 
 		// The timeout is long, because an engine may be silent during the prefill of another request.

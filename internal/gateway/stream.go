@@ -106,7 +106,7 @@ func (s *stream) sent() failover.Sent {
 		return failover.TooMuch
 	case s.calls.half:
 		return failover.HalfCall
-	case s.calls.whole:
+	case s.calls.hasWhole():
 		return failover.WholeCall
 	}
 	return failover.Text
@@ -150,7 +150,7 @@ func (s *stream) relay() *failure {
 			return failedAt(a.target, err)
 		}
 		if err != nil {
-			s.failForRetry(fmt.Sprintf("node %s cannot resume the response: %v", a.target.Name(), err))
+			s.failToResume(err)
 			return nil
 		}
 
@@ -273,9 +273,9 @@ func (s *stream) broken(err error) *failure {
 func (s *stream) addToTranscript(e dialect.Event, earlierTokens int) {
 	// With tools, every record is checked, because a continuation may queue a call and send it with a later record.
 	if s.req.has(dialect.Tools) || e.Tool {
-		s.calls = toolCalls{whole: s.tracker.HasCall(), half: s.tracker.HalfCall()}
+		s.calls = toolCalls{whole: s.tracker.Calls(), half: s.tracker.HalfCall()}
 	}
-	// Ollama sends a whole call in one record, so its tokens must be estimated.
+	// Ollama sends a whole call in one record, so a quota needs an estimate of its tokens.
 	s.toolTokens += e.CallTokens()
 	s.add(e, earlierTokens, s.g.cfg().Resume.MaxBytes)
 

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -54,31 +55,14 @@ func (s *stream) end() {
 // endTimeout is how long an engine may take to end a body after its last record.
 const endTimeout = time.Second
 
-// missingEnd returns the finish reason and the token counts for a response that broke off when it needed no more tokens.
-func (s *stream) missingEnd(count tokenCount) dialect.End {
-	end := dialect.End{Usage: dialect.Usage{Prompt: count.prompt, Output: max(s.tokens+s.toolTokens, count.response)}}
-	if count.prompt > 0 {
-		s.used = end.Usage
-	}
-
-	// An agent that is told of 0 tokens would not compact its history in time. On /v1/messages, it already has Ollama's own estimate.
-	if s.calls.whole && s.req.Path != dialect.MessagesRoute {
-		end.Usage.Prompt = cmp.Or(count.prompt, max(s.req.PromptBytes/dialect.BytesPerToken, 1))
-	}
-
-	// If the engine has given its own finish reason, only the closing records are missing, and no reason is made up.
+// missingEnd returns the end of a response that broke off when it needed no more tokens. Either its engine had already given the finish
+// reason, or the response has reached its token limit.
+func (s *stream) missingEnd(next *continuation) dialect.End {
 	if s.tracker.Finished() {
-		return end
+		return dialect.End{Usage: s.used}
 	}
-
-	if s.calls.whole {
-		// The response has a complete tool call. Tracker.AppendEnd translates "stop" for the API formats that have a special reason
-		// for that, such as "tool_calls".
-		end.Reason = "stop"
-	} else {
-		end.Reason = "length"
-	}
-	return end
+	s.used = next.count.atLimit(s.tokens)
+	return dialect.End{Reason: "length", Usage: s.used, Context: next.context}
 }
 
 // writeEnd writes the closing records that the client lacks.
@@ -119,6 +103,11 @@ func (s *stream) fail(message string) {
 // already sent its real status, and agents decide by the text whether to retry.
 func (s *stream) failForRetry(message string) { s.fail("502 server error: " + message) }
 
+// failToResume ends a response whose present engine turns out unable to complete it.
+func (s *stream) failToResume(err error) {
+	s.failForRetry(fmt.Sprintf("node %s cannot resume the response: %v", s.current.target.Name(), err))
+}
+
 // failAsEngine ends the response with a modelError, and with the status that engines give it.
 func (s *stream) failAsEngine(err error) {
 	s.failWith(&refusal{status: http.StatusInternalServerError, message: err.Error(), fromAPI: true})
@@ -139,7 +128,7 @@ func (s *stream) leave(result cluster.Result) {
 	s.current.close()
 }
 
-// countTokens records the cost of the response. If no engine reported it, as when the client has left, the records are counted.
+// countTokens records the cost of the response. If no engine reported it, as when the client has left, it books an estimate.
 func (s *stream) countTokens() {
 	output := s.used.Output
 	if output == 0 || output < s.tokens {

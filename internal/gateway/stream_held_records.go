@@ -123,10 +123,5 @@ func (s *stream) holdsCalls() bool {
 		return false
 	}
 	cannotResume := s.calls.half || s.tooLong || s.g.cfg().Resume.Attempts == 0
-	if cannotResume {
-		return false
-	}
-
-	// After a complete call the gateway can end the turn itself. Otherwise it needs a second engine.
-	return s.calls.whole || len(s.g.deps.View().Holders(s.req.Key())) >= 2
+	return !cannotResume && len(s.g.deps.View().Holders(s.req.Key())) >= 2
 }

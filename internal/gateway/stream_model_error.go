@@ -69,7 +69,7 @@ type hiddenErrors struct {
 // wouldRepeat reports whether a new hidden error repeats an earlier one, so that the model is to blame. Without tools, it must come at the
 // same place.
 func (h hiddenErrors) wouldRepeat(req *request, t *transcript) bool {
-	if h.count == 0 || t.calls.whole {
+	if h.count == 0 {
 		return false
 	}
 	return req.has(dialect.Tools) || h.tokens == t.tokens

@@ -51,6 +51,11 @@ const (
 // Normally a growing prompt gets the smaller of roomy and safe, which is 14,336 in the example. It gets more if it has grown before, and
 // less if other models need the room; see growth.go and turns.go.
 func decide(f Facts, n Need, now time.Time) Plan {
+	// A window counts as loaded while another request is trying it. Once it has failed, requests would keep sharing it with each other.
+	if f.Has(f.Loaded, Failed) {
+		f.Loaded = 0
+	}
+
 	d := decision{
 		Facts:  &f,
 		Need:   n,

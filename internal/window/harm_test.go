@@ -53,3 +53,11 @@ func TestAWindowThatHasWorkedBesidePinnedModelsOutweighsAnEviction(t *testing.T)
 		}
 	}
 }
+
+func TestAWindowThatHasFailedIsNotSharedWithARequestThatStillTriesIt(t *testing.T) {
+	f := factsWith(loaded(17408, Failed))
+	f.Loaded = 17408
+	if got := Decide(f, prompt(10_000), now).Tokens; got >= 17408 {
+		t.Errorf("the window has %d tokens, want fewer than the 17408 that have failed", got)
+	}
+}

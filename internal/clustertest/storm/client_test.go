@@ -1,12 +1,14 @@
 package storm_test
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"strconv"
 	"strings"
 	"time"
 
@@ -35,7 +37,7 @@ type exchange struct {
 type received struct {
 	status int
 	body   string
-	cut    bool  // a header or trailer says that the prompt was truncated
+	cutTo  int   // the context window to which a header or trailer says that the prompt was truncated, or 0
 	err    error // why the response broke off, or never began
 }
 
@@ -131,8 +133,8 @@ func (s *storm) send(ctx context.Context, x *exchange) received {
 	}
 
 	// After a keep-alive has begun the response, later headers arrive as trailers.
-	cut := resp.Header.Get("X-Ollamamax-Cut") != "" || resp.Trailer.Get("X-Ollamamax-Cut") != ""
-	return received{resp.StatusCode, string(body), cut, err}
+	cutTo, _ := strconv.Atoi(cmp.Or(resp.Header.Get("X-Ollamamax-Cut"), resp.Trailer.Get("X-Ollamamax-Cut")))
+	return received{resp.StatusCode, string(body), cutTo, err}
 }
 
 // awaitUsers waits for the last requests of the clients and the operator, and aborts those that hang.

@@ -22,12 +22,6 @@ var (
 		"The client was told of a truncation, and which messages are left depends on the node.")
 	normalizedVectors = exemption.New("normalized-vectors",
 		"A translation to /api/embed scales vectors to length 1, as Ollama does.")
-	promptCountMissing = exemption.New("prompt-count-missing",
-		"The stream broke after its last token, so the gateway ended it without the prompt's count.")
-	promptCountEstimated = exemption.New("prompt-count-estimated",
-		"A stream on /v1/messages broke after its last token or its call, so Ollama's first estimate remains.")
-	callCountsEstimated = exemption.New("call-counts-estimated",
-		"The stream broke after a complete tool call. Only generating it again would tell the counts, so the gateway estimates them.")
 )
 
 // These excuse a request from ending while its fault lasts. The storm does not wait for such a request, so they count those that
@@ -67,6 +61,4 @@ var (
 var (
 	usageLostWithNode = exemption.New("usage-lost-with-node",
 		"A node that crashes or is removed may lose the usage that it has booked.")
-	usageEstimated = exemption.New("usage-estimated",
-		"A response with estimated or missing counts may be booked with other counts.")
 )

@@ -110,7 +110,8 @@ func (p *plan) canSpare(victim int, members []int) bool {
 }
 
 func drawEngineFault(random *rand.Rand) enginetest.Fault {
-	f := enginetest.Fault{After: oneOf(random, 0, 0, random.IntN(8), random.IntN(16), random.IntN(24)), Kind: oneOf(random,
+	const firstCall = 5 // the records up to a plain model's first tool call
+	f := enginetest.Fault{After: oneOf(random, 0, 0, firstCall, random.IntN(8), random.IntN(16), random.IntN(24)), Kind: oneOf(random,
 		enginetest.FaultFreeze, enginetest.FaultFreeze, enginetest.FaultFreeze, enginetest.FaultFreeze,
 		enginetest.FaultError500, enginetest.FaultError500, enginetest.FaultTruncate, enginetest.FaultTruncate,
 		enginetest.FaultBusy, enginetest.FaultBusy, enginetest.FaultReset, enginetest.FaultRefuse, enginetest.FaultGarbage,

@@ -19,6 +19,7 @@ var mechanisms = []string{
 	"attempts: failed", "request: hedged before its first token", "request: translated", "request: fell back", "request: paused",
 	"resumed after: reset", "resumed after: error", "resumed after: truncated", "resumed after: frozen", "resumed after: drained",
 	"resumed by: raw", "resumed by: probe", "resumed by: prefill", "resumed by: replay",
+	"stream: broke between two tool calls", "stream: whole after a break between two tool calls",
 	"batch: split over engines", "batch: repeated a text",
 	"response: to a whole long prompt", "response: to a truncated prompt", "request: named a manifest", "request: KV cache restored",
 	"long stream: had to survive", "long stream: changed its engine",
@@ -67,6 +68,11 @@ func (s *storm) countMechanisms(x *exchange) {
 		happened["long stream: had to survive"] = s.mustSucceed(x)
 		happened["long stream: changed its engine"] = x.changedEngine()
 	}
+	if x.brokeBetweenCalls() {
+		got, _ := x.read(x.request) // checkResponses reports the error
+		happened["stream: broke between two tool calls"] = true
+		happened["stream: whole after a break between two tool calls"] = got.succeeded()
+	}
 	embedded := map[string]bool{}
 	for _, v := range x.visits {
 		first := x.visits[0]
@@ -101,6 +107,16 @@ func (s *storm) countMechanisms(x *exchange) {
 			s.reached[what]++
 		}
 	}
+}
+
+// brokeBetweenCalls tells whether the first engine of a stream has made only some of its tool calls, although the client stayed.
+func (x *exchange) brokeBetweenCalls() bool {
+	first := slices.IndexFunc(x.visits, (*visit).streams)
+	if first < 0 || !x.stream || x.err != nil {
+		return false
+	}
+	made := len(x.visits[first].calls)
+	return made > 0 && made < x.calls
 }
 
 // changedEngine tells whether two engines have streamed a part of the response.

@@ -31,7 +31,7 @@ type request struct {
 
 	limit   int  // of generated tokens; 0 for none
 	tools   bool // it declares a tool
-	calls   bool // the model calls that tool
+	calls   int  // how often the model calls that tool
 	json    bool // it asks for structured output
 	samples bool // it has a temperature and a seed
 	turns   int  // of the conversation before its last message
@@ -77,7 +77,7 @@ func drawRequest(random *rand.Rand, p *plan, c clientPlan, id string) request {
 	hasFormat := r.route != completionsRoute && r.route != messagesRoute
 	switch {
 	case chats && chance(random, 35):
-		r.tools, r.calls = true, chance(random, 65)
+		r.tools, r.calls = true, oneOf(random, 0, 0, 1, 2, 2, 3)
 	case hasFormat && chance(random, 20):
 		r.json = true
 	}
@@ -124,9 +124,7 @@ func (r request) inputs() (texts []string) {
 
 func (r request) addPrompt(body object) {
 	prompt := `Say "größer" to ` + r.id
-	if r.calls {
-		prompt += " and CALL"
-	}
+	prompt += strings.Repeat(" and CALL", r.calls)
 	messages := append(r.earlierMessages(), object{"role": "user", "content": prompt})
 	switch r.route {
 	case generateRoute, completionsRoute:

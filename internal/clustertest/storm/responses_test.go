@@ -48,7 +48,7 @@ func (s *storm) judge(x *exchange) error {
 		return fmt.Errorf("the response is malformed: %w", err)
 	}
 	want := s.undisturbed(x, got)
-	if x.turns > 3 && x.cut {
+	if x.turns > 3 && x.cutTo > 0 {
 		s.reached["response: to a truncated prompt"]++
 		truncationReported.Applies(got.contradicts(want))
 		want = got
@@ -57,6 +57,9 @@ func (s *storm) judge(x *exchange) error {
 	}
 	if got.succeeded() {
 		s.reached["response: complete"]++
+		if s.leavesCountsOut(x, got) {
+			s.reached["response: without token counts"]++
+		}
 		return s.compare(x, got, want)
 	}
 	if !got.begins(want) {
@@ -217,7 +220,7 @@ func (s *storm) askAlone(kind enginetest.Kind, r request) response {
 		s.references[ref] = enginetest.New(cfg)
 	}
 
-	r.stream = r.route == responsesRoute && r.calls // Ollama's body lacks the text before a call
+	r.stream = r.route == responsesRoute && r.calls > 0 // Ollama's body lacks the text before a call
 	w := askDirectly(s.references[ref], http.MethodPost, r.route, r.body())
 	want, err := received{status: w.Code, body: w.Body.String()}.read(r)
 	if err != nil || !want.succeeded() {
@@ -231,6 +234,11 @@ func (r response) begins(whole response) bool {
 	if !strings.HasPrefix(whole.thinking, r.thinking) || !strings.HasPrefix(whole.text, r.text) || len(r.calls) > len(whole.calls) {
 		return false
 	}
+
+	// The last call may be incomplete.
+	if n := len(r.calls) - 1; n > 0 && !sameCalls(r.calls[:n], whole.calls[:n]) {
+		return false
+	}
 	return r.text == "" || r.thinking == whole.thinking
 }
 
@@ -240,7 +248,8 @@ func (r response) equals(other response) bool {
 
 // compare requires that a complete response is the undisturbed one.
 func (s *storm) compare(x *exchange, got, want response) error {
-	if x.route == responsesRoute && !x.stream && x.calls && got.text == "" {
+	lacksTextByDesign := x.route == responsesRoute && !x.stream && x.calls > 0
+	if lacksTextByDesign && got.text == "" {
 		want.text = ""
 	}
 	switch {
@@ -250,37 +259,18 @@ func (s *storm) compare(x *exchange, got, want response) error {
 		return fmt.Errorf("the %d vectors are not the %d of an engine alone", len(got.vectors), len(want.vectors))
 	case !got.equals(want):
 		return fmt.Errorf("the response is\n%+v, and not\n%+v", got, want)
-	case (got.prompt != want.prompt || got.output != want.output) && !s.excuseCounts(x, got, want):
+	case (got.prompt != want.prompt || got.output != want.output) && !s.leavesCountsOut(x, got):
 		return fmt.Errorf("the response counts %d + %d tokens, and not %d + %d", got.prompt, got.output, want.prompt, want.output)
 	}
 	return nil
 }
 
-// excuseCounts tells whether an exemption applies to a response with wrong token counts.
-func (s *storm) excuseCounts(x *exchange, got, want response) bool {
-	isOutputRight := got.output == want.output
-	brokeAtTheEnd := got.prompt == 0 && got.output == x.limit && s.disturbed(x)
-	return promptCountMissing.Applies(isOutputRight && brokeAtTheEnd) ||
-		promptCountEstimated.Applies(isOutputRight && s.keepsFirstEstimate(x, got)) ||
-		callCountsEstimated.Applies(s.mayEndAfterCall(x, got) && got.prompt > 0 && got.output > 0)
-}
-
-// mayEndAfterCall tells whether the gateway may have ended a response itself, because it broke after a complete tool call.
-func (s *storm) mayEndAfterCall(x *exchange, got response) bool {
-	return len(got.calls) > 0 && s.disturbed(x)
-}
-
-// countsAreEstimates tells whether a response has tools, and was resumed, or ended by the gateway after a call.
-func (s *storm) countsAreEstimates(x *exchange, got response) bool {
-	return (x.tools && s.disturbed(x) && len(x.visits) > 1) || s.mayEndAfterCall(x, got)
-}
-
-// keepsFirstEstimate tells whether a response on /v1/messages has the prompt's length with which an engine began its stream, and is one
-// that the gateway can end by itself after a fault.
-func (s *storm) keepsFirstEstimate(x *exchange, got response) bool {
-	needsNoEngine := got.output == x.limit || len(got.calls) > 0
-	hasEstimated := func(v *visit) bool { return v.estimate > 0 && v.estimate == got.prompt }
-	return needsNoEngine && s.disturbed(x) && slices.ContainsFunc(x.visits, hasEstimated)
+// leavesCountsOut tells whether a response has no token counts, and may lack them because it has met a fault or a pause. On /v1/messages,
+// the client then keeps the figure with which an engine began its stream.
+func (s *storm) leavesCountsOut(x *exchange, got response) bool {
+	isFirstFigure := func(v *visit) bool { return v.estimate == got.prompt }
+	hasNoCounts := got.output == 0 && (got.prompt == 0 || slices.ContainsFunc(x.visits, isFirstFigure))
+	return x.texts == 0 && hasNoCounts && (s.disturbed(x) || s.wasPaused(x))
 }
 
 // sameVector tells whether a vector is the expected one, perhaps scaled to length 1. Translation does that for /api/embed, as Ollama does.

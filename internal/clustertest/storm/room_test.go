@@ -18,10 +18,15 @@ type game struct {
 	bytes int64
 }
 
-// fitsOn tells whether a node can resume a conversation. One that was truncated anyway may be truncated again.
+// fitsOn tells whether a node can resume a conversation. One that was truncated anyway may be truncated again. But a stream that may have
+// to be regenerated needs the same prompt, and so the same window.
 func (x *exchange) fitsOn(m *member) bool {
 	const tokensPerTurn, lastTurn = 1000, 200
-	return x.cut || x.turns*tokensPerTurn+lastTurn < m.largestWindow(x)
+	if x.cutTo == 0 {
+		return x.turns*tokensPerTurn+lastTurn < m.largestWindow(x)
+	}
+	mayBeRegenerated := x.stream && (x.json || x.tools)
+	return !mayBeRegenerated || m.largestWindow(x) == x.cutTo
 }
 
 // largestWindow returns the context window that fits on a node's GPU during a request, without evicting the other models.

@@ -36,18 +36,22 @@ func (s *storm) checkUsage() {
 			}
 		}
 
-		least, most := s.totalCost(c, leeway{losses: true, estimates: true})
+		least, most := s.totalCost(c, withLosses)
 		if !booked.isBetween(least, most) {
 			s.t.Errorf("client %d has the usage %+v, which is not between %+v and %+v", c.index, booked, least, most)
-		} else if !booked.isBetween(s.totalCost(c, leeway{})) {
-			needsEstimates := usageEstimated.Applies(!booked.isBetween(s.totalCost(c, leeway{losses: true})))
-			usageLostWithNode.Applies(!needsEstimates || !booked.isBetween(s.totalCost(c, leeway{estimates: true})))
+		} else {
+			usageLostWithNode.Applies(!booked.isBetween(s.totalCost(c, withoutLosses)))
 		}
 	}
 }
 
-// leeway says which exemptions widen the bounds of the usage.
-type leeway struct{ losses, estimates bool }
+// leeway says whether a node may have lost the usage that it has booked.
+type leeway bool
+
+const (
+	withLosses    leeway = true
+	withoutLosses leeway = false
+)
 
 func (s *storm) totalCost(c *client, allowed leeway) (least, most tally) {
 	for _, x := range s.exchanges {
@@ -69,12 +73,13 @@ func (s *storm) cost(x *exchange, allowed leeway) (least, most tally) {
 		return tally{}, most
 	}
 	least = tally{requests: 1}
-	isEstimate := allowed.estimates && (got.prompt == 0 || s.countsAreEstimates(x, got) || s.keepsFirstEstimate(x, got))
-	if !isEstimate && x.err == nil {
+
+	// A response without counts is booked with an estimate.
+	if !s.leavesCountsOut(x, got) && x.err == nil {
 		least = tally{1, got.prompt, got.output}
 		most = least
 	}
-	if allowed.losses && !x.began.After(x.entry.forgotten) {
+	if allowed == withLosses && !x.began.After(x.entry.forgotten) {
 		least = tally{}
 	}
 	return least, most

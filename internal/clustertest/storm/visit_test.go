@@ -20,7 +20,8 @@ type visit struct {
 	body   string
 	status int
 
-	estimate int // of the prompt's tokens, with which a stream on /v1/messages began
+	estimate int             // of the prompt's tokens, with which a stream on /v1/messages began
+	calls    map[string]bool // the ids of the tool calls that the engine has sent
 
 	began, wrote, ended time.Time // zero before it has happened
 }
@@ -34,7 +35,7 @@ func (s *storm) watch(index int, engine http.Handler) http.Handler {
 		}
 		body, _ := io.ReadAll(r.Body) // the engine refuses a body that broke off
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		v := &visit{engine: index, path: r.URL.Path, body: string(body), began: time.Now()}
+		v := &visit{engine: index, path: r.URL.Path, body: string(body), calls: map[string]bool{}, began: time.Now()}
 		s.mu.Lock()
 		if x := s.exchanges[requestID.FindString(v.body)]; x != nil {
 			x.visits = append(x.visits, v)
@@ -68,13 +69,18 @@ func (w *watchedWriter) WriteHeader(status int) {
 
 func (w *watchedWriter) Write(b []byte) (int, error) {
 	w.note(http.StatusOK)
+	w.storm.mu.Lock()
 	if w.visit.path == messagesRoute && bytes.Contains(b, []byte(`"message_start"`)) {
-		w.storm.mu.Lock()
 		w.visit.estimate = int(gjson.GetBytes(b, "message.usage.input_tokens").Int())
-		w.storm.mu.Unlock()
 	}
+	for _, id := range callID.FindAll(b, -1) {
+		w.visit.calls[string(id)] = true
+	}
+	w.storm.mu.Unlock()
 	return w.ResponseWriter.Write(b)
 }
+
+var callID = regexp.MustCompile(`call_[0-9a-f]{8}`)
 
 func (w *watchedWriter) note(status int) {
 	if w.begun {

@@ -159,11 +159,12 @@ func chatStreamEnd(finish openai.ChatCompletionChunk, r api.ChatResponse, kind K
 func streamingCalls(f apiFormat, id string) apiFormat {
 	created := time.Now()
 	f.splitToolCall = func(r api.ChatResponse) [][]byte {
-		arguments := []rune(r.Message.ToolCalls[0].Function.Arguments.String())
+		function := r.Message.ToolCalls[0].Function
+		arguments := []rune(function.Arguments.String())
 		withoutArguments := bytes.Replace(f.record(r), marshal(string(arguments)), []byte(`""`), 1)
 
 		piece := func(part []rune) []byte {
-			call := map[string]any{"index": 0, "function": map[string]string{"arguments": string(part)}}
+			call := map[string]any{"index": function.Index, "function": map[string]string{"arguments": string(part)}}
 			choice := map[string]any{"index": 0, "delta": map[string]any{"tool_calls": []any{call}}, "finish_reason": nil}
 			return event(map[string]any{
 				"id":      id,

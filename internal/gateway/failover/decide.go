@@ -5,7 +5,7 @@
 // keeps its failed engines in a Tried.
 //
 // Invariants: a request that may have changed an engine never goes to a second one. What the client has received is never
-// taken back. Silence alone never ends a response with an error.
+// taken back. Only a model ends its turn. Silence alone never ends a response with an error.
 //
 // To add a reason to retry, recognize it in the gateway's attempt_classify.go. If no Kind leads to the right action, add one to kind.go,
 // a case to this file, and its rows to the tables in decide_test.go.
@@ -18,8 +18,8 @@ func Decide(s State, failure Kind) Step {
 	switch {
 	case failure == Ended:
 		return Step{Action: GiveUp}
-	case failure == Silent || failure == Hung:
-		return Step{Action: duringSilence(s, failure)}
+	case failure == Silent:
+		return Step{Action: duringSilence(s)}
 	case s.Sent == Nothing:
 		return Step{Action: beforeResponse(s, failure)}
 	case failure == Paused || s.Last == Unpause:
@@ -99,7 +99,7 @@ func afterBreak(s State, failure Kind) Step {
 	case failure == Overtaken:
 		return Step{Action: Switch}
 	case s.Sent == Finished:
-		return Step{Action: EndTurn}
+		return Step{Action: Close}
 	case s.Aggregated && failure == HiddenError:
 		return Step{Action: StartOverUnstreamed}
 	case s.Aggregated && onlyOtherModelIsReady:
@@ -116,9 +116,6 @@ func afterBreak(s State, failure Kind) Step {
 			return notResumed(s, fmt.Sprintf("the response is longer than gateway.resume.max_bytes (%d)", s.MaxBytes))
 		case HalfCall:
 			return notResumed(s, "part of a tool call was already sent")
-		case WholeCall:
-			// The client can use this turn, and the model makes its other tool calls in the next one.
-			return Step{Action: EndTurn}
 		}
 	}
 
@@ -168,22 +165,19 @@ func notResumed(s State, why string) Step {
 }
 
 // duringSilence decides whether a second engine is asked. The silent one goes on in any case.
-func duringSilence(s State, silence Kind) Action {
+func duringSilence(s State) Action {
 	switch {
 	case s.Sent == Nothing && s.Repeat == Always:
 		return Hedge
 	case s.Sent == Nothing || s.Sent == TooMuch || s.MaxResumes == 0:
 		return Relay
 	case s.Sent == Finished:
-		return EndTurn
-	case s.Sent == Text || s.Aggregated:
-		return Hedge
-	case s.Sent == WholeCall && silence == Hung:
-		return EndTurn
+		return Close
+	case s.Sent == HalfCall && !s.Aggregated:
+		// No engine can resume in the middle of a tool call.
+		return Relay
 	}
-
-	// No engine can resume after a tool call.
-	return Relay
+	return Hedge
 }
 
 // duringDrain decides whether a response moves off its drained node. That node still works, so no failure here is an error.

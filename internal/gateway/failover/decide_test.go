@@ -9,9 +9,9 @@ import (
 // The names in the tables, in the order of the constants.
 var (
 	kindNames = strings.Fields(`- Full MayNotFit TooLong Refused Unreachable Broke EngineError Crashed ServerError Unsuited Rejected
-		BadOutput HiddenError Untranslatable Silent Hung Overtaken Drained Paused MethodFailed CannotResume NoEngine NoSlot Ended`)
+		BadOutput HiddenError Untranslatable Silent Overtaken Drained Paused MethodFailed CannotResume NoEngine NoSlot Ended`)
 	actionNames = strings.Fields(`Begin Requeue Retry RetryInBudget RetryAfterBackoff Fallback StartOver StartOverUnstreamed
-		Relay RelayToEnd Hedge Switch Resume Unpause Move EndTurn GiveUp`)
+		Relay RelayToEnd Hedge Switch Resume Unpause Move Close GiveUp`)
 )
 
 // checkTable checks a table with a column for each State. A row has the actions, then a colon and its kinds; further lines without a
@@ -60,7 +60,7 @@ func TestWhileTheClientHasNothing(t *testing.T) {
 		Retry          Retry    GiveUp   Retry         : Refused Unreachable
 		Retry          GiveUp   GiveUp   Retry         : Broke EngineError Unsuited TooLong Paused
 		RetryInBudget  GiveUp   GiveUp   RetryInBudget : Crashed ServerError
-		Hedge          Relay    Relay    Hedge         : Silent Hung
+		Hedge          Relay    Relay    Hedge         : Silent
 		GiveUp         GiveUp   GiveUp   GiveUp        : Ended
 		GiveUp         GiveUp   GiveUp   Fallback      : NoEngine NoSlot Rejected BadOutput Untranslatable
 		                                                 HiddenError Overtaken Drained MethodFailed CannotResume`)
@@ -70,11 +70,10 @@ func TestWhileTheClientHasNothing(t *testing.T) {
 
 func TestWhenAStreamStops(t *testing.T) {
 	checkTable(t, underWay(Relay, false), `
-		Resume  EndTurn     GiveUp      GiveUp      EndTurn    : Broke EngineError HiddenError Crashed ServerError Unsuited Rejected
+		Resume  Resume      GiveUp      GiveUp      Close      : Broke EngineError HiddenError Crashed ServerError Unsuited Rejected
 		                                                         Full MayNotFit TooLong Refused Unreachable
 		                                                         CannotResume NoEngine NoSlot
-		Hedge   Relay       Relay       Relay       EndTurn    : Silent
-		Hedge   EndTurn     Relay       Relay       EndTurn    : Hung
+		Hedge   Hedge       Relay       Relay       Close      : Silent
 		Switch  Switch      Switch      Switch      Switch     : Overtaken
 		Move    RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : Drained
 		Unpause Unpause     Unpause     Unpause     Unpause    : Paused MethodFailed
@@ -83,15 +82,15 @@ func TestWhenAStreamStops(t *testing.T) {
 
 func TestWhenAnAggregatedResponseStops(t *testing.T) {
 	checkTable(t, underWay(Relay, true), `
-		Resume  Resume      Resume      Resume      EndTurn    : Broke EngineError Crashed ServerError Unsuited Rejected
+		Resume  Resume      Resume      Resume      Close      : Broke EngineError Crashed ServerError Unsuited Rejected
 		                                                         Full MayNotFit TooLong Refused Unreachable
 		                                                         CannotResume NoEngine NoSlot
-		Hedge   Hedge       Hedge       Relay       EndTurn    : Silent Hung
+		Hedge   Hedge       Hedge       Relay       Close      : Silent
 		Switch  Switch      Switch      Switch      Switch     : Overtaken
 		Move    RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : Drained
 		Unpause Unpause     Unpause     Unpause     Unpause    : Paused MethodFailed
 		GiveUp  GiveUp      GiveUp      GiveUp      GiveUp     : BadOutput Untranslatable Ended
-		StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed EndTurn : HiddenError`)
+		StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed StartOverUnstreamed Close : HiddenError`)
 }
 
 func TestWhenAMoveOffADrainedNodeFails(t *testing.T) {
@@ -102,8 +101,7 @@ func TestWhenAMoveOffADrainedNodeFails(t *testing.T) {
 		Relay       RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : NoEngine NoSlot
 		RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd  RelayToEnd : CannotResume
 		Unpause     Unpause     Unpause     Unpause     Unpause    : Paused
-		Hedge       Relay       Relay       Relay       EndTurn    : Silent
-		Hedge       EndTurn     Relay       Relay       EndTurn    : Hung
+		Hedge       Hedge       Relay       Relay       Close      : Silent
 		GiveUp      GiveUp      GiveUp      GiveUp      GiveUp     : Ended`)
 }
 
@@ -118,7 +116,7 @@ func TestWhenAResumeFails(t *testing.T) {
 		Resume  GiveUp  StartOver : Rejected
 		GiveUp  GiveUp  StartOver : CannotResume NoEngine NoSlot
 		GiveUp  GiveUp  GiveUp    : BadOutput Ended
-		Hedge   Hedge   Hedge     : Silent Hung
+		Hedge   Hedge   Hedge     : Silent
 		Unpause Unpause Unpause   : Paused
 		Move    Move    Move      : Drained`)
 }
@@ -129,7 +127,7 @@ func TestWhenAPausedResponseIsNotResumed(t *testing.T) {
 		Resume  : Broke EngineError HiddenError Crashed ServerError Unsuited Rejected MayNotFit TooLong Refused Unreachable
 		          Untranslatable Overtaken Drained NoEngine NoSlot
 		GiveUp  : CannotResume BadOutput Ended
-		Hedge   : Silent Hung`)
+		Hedge   : Silent`)
 }
 
 func TestTheHistoryOfARequestLimitsItsRetries(t *testing.T) {
@@ -191,8 +189,10 @@ func TestTheInvariantsHoldInEveryState(t *testing.T) {
 				broken = "takes back what the client has"
 			case (asksAfresh || action == Hedge) && s.Sent == Nothing && s.Repeat != Always && !notSent && !s.Left.Fallback:
 				broken = "repeats a change"
-			case action == GiveUp && (kind == Silent || kind == Hung || kind == Drained && s.Sent != Nothing):
+			case action == GiveUp && (kind == Silent || kind == Drained && s.Sent != Nothing):
 				broken = "ends the response of a working engine"
+			case action == Close && s.Sent != Finished:
+				broken = "ends a turn that the model has not ended"
 			case action != GiveUp && kind == Ended:
 				broken = "goes on after the end"
 			default:

@@ -39,8 +39,6 @@ const (
 	Untranslatable
 	// Silent means that the engine has sent no token for unusually long. It may be slow, or generating a tool call.
 	Silent
-	// Hung means that the silence is too long even for a tool call.
-	Hung
 	// Overtaken means that a hedge has produced new output before the silent engine did.
 	Overtaken
 	// Drained means that the node is being drained, and the grace period for its running responses is over.

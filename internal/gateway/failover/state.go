@@ -44,7 +44,7 @@ const (
 	WholeCall             // a complete tool call
 	HalfCall              // the beginning of a tool call
 	TooMuch               // more text than is kept for resuming
-	Finished              // everything but the closing chunks
+	Finished              // everything but the closing chunks, so the engine has said that the model is done
 )
 
 // Repeat says when a second engine may get a request.
@@ -98,7 +98,7 @@ const (
 	Resume                                             // have another engine resume the broken response
 	Unpause                                            // wait in the queue, and then have any engine resume the paused response
 	Move                                               // have another engine take over, and keep the first until it has
-	EndTurn                                            // write the closing chunks without an engine
+	Close                                              // write the closing chunks, which are all that the response lacks
 	GiveUp                                             // give the client the error
 )
 

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 // Counted is what an Ollama reports after it has processed a prompt.
@@ -18,6 +19,36 @@ type Counted struct {
 func ToCount(resp Response) Response {
 	resp.onlyCount = true
 	return resp
+}
+
+// CountBody returns the client's request with a limit of one token, and without streaming. Any engine reports the prompt's tokens for it.
+func CountBody(resp Response, facts Facts) (rawjson.Pieces, error) {
+	r, err := parseRequest(resp.Path, resp.Body, facts)
+	if err != nil {
+		return nil, err
+	}
+
+	fields := r.limitFields(1, facts)
+	if len(fields) == 0 {
+		fields = append(fields, numberField(r.ollamaLimitName(), 1))
+	}
+	fields = append(fields, field("stream", "false"))
+
+	// Some engines refuse options for a stream in a request without one.
+	if !r.Get("stream_options").IsNull() {
+		fields = append(fields, field("stream_options", "null"))
+	}
+	return rawjson.With(r.Object, resp.withModel(fields...)...), nil
+}
+
+// NeedsContext reports whether the client has sent a "context" to /api/generate. It will then send the response's context with its next
+// prompt, and without one the model would silently forget the conversation.
+func NeedsContext(resp Response) bool {
+	if canonicalRoute(resp.Path) != dialect.GenerateRoute {
+		return false
+	}
+	body, err := firstObject(resp.Body)
+	return err == nil && body.Get("context").HasElements()
 }
 
 // ToContext is like ToCount, but the request is made for the "context" of /api/generate: the token IDs of the prompt, the text and the

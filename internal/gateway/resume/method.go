@@ -12,8 +12,9 @@
 //   - Replay: send the client's request again. The gateway drops the part that the client has. NeedsSeed and WithSeed make
 //     requests repeatable before they are first sent.
 //
-// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount). The rest of a response
-// in JSON counts only if the whole is valid (FormatOf).
+// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount). With the other
+// methods, or if that has failed, it counts the prompt at the end (CountBody). The rest of a response in JSON counts only if the whole is
+// valid (FormatOf).
 //
 // Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between
 // APIs, so Ollama's own code converts /v1 requests. A limit of tokens holds for the whole response. If the parts cannot
@@ -41,16 +42,21 @@ type Response struct {
 	// record has log probabilities. A record may hold more tokens (one character of several, or a stop sequence
 	// that was not completed), so Pieces is rather too low than too high.
 	Pieces int
-	// HasToolCall says that the client has a tool call, or a part of one.
+	// HasToolCall says that the response has a complete tool call, which the next engine must make again.
 	HasToolCall bool
+	// HasHalfCall says that the response ends in the middle of a tool call.
+	HasHalfCall bool
+	// Unsent says that the response is still in the gateway's buffer, so it can start over without the risk of a different text.
+	Unsent bool
 	// HasOtherContent says that the client has a part that is neither thinking nor text, such as the result of a search.
 	HasOtherContent bool
 	// Suspect says that the response may have ended because Ollama's parser rejected what came next.
 	Suspect bool
 	// Background says that the response belongs to a background job, which is a request with low priority. Where the model's parser allows
-	// it, such a response is resumed even in the middle of its thinking, and still returns the "context" field of /api/generate.
+	// it, such a response is resumed even in the middle of its thinking.
 	Background bool
-	// Paused says that the response was paused, and no engine has failed. It then starts over rather than lose that "context" field.
+	// Paused says that the response was paused, and no engine has failed. It then starts over rather than lose the "context" field
+	// of /api/generate.
 	Paused bool
 	// Refused has the methods that have not worked for this response.
 	Refused Methods
@@ -111,10 +117,12 @@ func Decide(resp Response, facts Facts) (Method, string) {
 	switch {
 	case err != nil:
 		return None, err.Error()
-	case resp.HasToolCall:
-		return None, "a tool call was already sent"
+	case resp.HasHalfCall:
+		return None, "part of a tool call was already sent"
 	case r.choices > 1:
 		return None, "the client asked for several completions"
+	case resp.HasToolCall:
+		return r.decideAfterCall(resp, facts)
 	}
 
 	limit := r.limit(facts)
@@ -145,6 +153,18 @@ func Decide(resp Response, facts Facts) (Method, string) {
 		}
 	}
 
+	if why := r.whyNoPrefill(resp, facts); why != "" {
+		return Replay, why
+	}
+	return Prefill, ""
+}
+
+// decideAfterCall returns the method for a response with a complete tool call. The next engine must parse calls, which rules out Raw and
+// Probe.
+func (r *request) decideAfterCall(resp Response, facts Facts) (Method, string) {
+	if resp.Unsent || resp.HasOtherContent || r.format {
+		return Replay, "the response has a tool call"
+	}
 	if why := r.whyNoPrefill(resp, facts); why != "" {
 		return Replay, why
 	}
@@ -195,16 +215,15 @@ func (r *request) decideRaw(resp Response, facts Facts) (Method, string) {
 		return Replay, "Ollama cannot convert this request"
 	}
 
-	// A raw response lacks the "context" field of /api/generate, but a regenerated one has it. Regenerating is the better choice after a
-	// pause, and also if the client has sent a context to a model that thinks.
-	willThink := facts.Thinks && n.thinks()
-	hasSeparateThinking := resp.Thinking != "" || (willThink && !facts.Jinja)
+	// A raw response lacks the "context" field of /api/generate, but a regenerated one has it. Regenerating fails if the text differs from
+	// the client's, so it is chosen only where that cannot happen, or where the client evidently uses the context.
 	losesContext := resp.Text != "" && n.returnsContext(resp) && !passesText(facts)
-	prefersContext := resp.Paused || (n.hasContext() && hasSeparateThinking)
+	prefersContext := resp.Paused || resp.Unsent || n.hasContext()
 	if losesContext && prefersContext {
 		return Replay, "a raw response has no context, and the model's parser cannot start in the middle of the text"
 	}
 
+	willThink := facts.Thinks && n.thinks()
 	switch {
 	case resp.Thinking != "" && !n.chatLike():
 		return Replay, "the response includes thinking, and the prompt is not a list of messages"
@@ -252,13 +271,6 @@ func (r *request) whyNoPrefill(resp Response, facts Facts) string {
 		return "the engine is not known to continue after thinking"
 	}
 	return ""
-}
-
-// Count returns the token counts for the client. pieces is what the client had before the last engine took over; the others are from that
-// engine's last record. The sum is exact if the text has the same tokens when the engine tokenizes it again. Count is for Raw, Probe and
-// Prefill. The counts of a Replay are right as they are.
-func Count(pieces, promptEval, eval int) (prompt, output int) {
-	return max(promptEval-pieces, 0), pieces + eval
 }
 
 // canonicalRoute returns Ollama's name of a route. /api/v1/chat is another name of /api/chat.

@@ -66,8 +66,11 @@ func TestDecideKnowsEveryCase(t *testing.T) {
 		{"tools of messages", "/v1/messages", hello + `,"max_tokens":9,"tools":[{"name":"f","input_schema":{"type":"object"}}]`, text, plain, Prefill},
 		{"tools of responses", "/v1/responses", `"input":"Hello","tools":[{"type":"function","name":"f","parameters":{"type":"object"}}]`, text, plain, Prefill},
 		{"no tools in the list", "/api/chat", hello + `,"tools":[]`, text, plain, Raw},
-		{"a tool call was already sent", "/api/chat", hello + "," + tool, Response{Text: "Once", Pieces: 1, HasToolCall: true}, plain, None},
-		{"a tool call went out and nothing is left", "/api/chat", hello + "," + tool + `,"options":{"num_predict":1}`, Response{Text: "Once", Pieces: 1, HasToolCall: true}, plain, None},
+		{"a tool call after text", "/api/chat", hello + "," + tool, Response{Text: "Once", Pieces: 1, HasToolCall: true}, plain, Prefill},
+		{"a tool call without declared tools", "/api/chat", hello, Response{Text: "Once", Pieces: 1, HasToolCall: true}, plain, Prefill},
+		{"only a tool call", "/api/chat", hello + "," + tool, Response{HasToolCall: true}, plain, Replay},
+		{"a tool call that is not sent yet", "/api/chat", hello + "," + tool, Response{Text: "Once", HasToolCall: true, Unsent: true}, plain, Replay},
+		{"half a tool call", "/api/chat", hello + "," + tool, Response{Text: "Once", Pieces: 1, HasHalfCall: true}, plain, None},
 
 		{"format", "/api/chat", hello + `,"format":"json"`, text, plain, Raw},
 		{"format of generate", "/api/generate", `"prompt":"Hello","format":{"type":"object"}`, text, plain, Raw},
@@ -184,22 +187,6 @@ func TestLimitIsTheEnginesReading(t *testing.T) {
 	} {
 		if got := limitOf(tc.path, []byte("{"+tc.body+"}"), tc.facts); got != tc.want {
 			t.Errorf("%s: %d, want %d", tc.name, got, tc.want)
-		}
-	}
-}
-
-func TestTheCountsOfAResumedResponseAreThoseOfAWholeOne(t *testing.T) {
-	t.Parallel()
-	for name, tc := range map[string]struct{ pieces, promptEval, eval, prompt, output int }{
-		"cut once":             {3, 13, 7, 10, 10},
-		"cut at once":          {1, 11, 9, 10, 10},
-		"ended as it went on":  {10, 20, 0, 10, 10},
-		"counts of no sense":   {9, 4, 1, 0, 10},
-		"nothing was had":      {0, 10, 5, 10, 5},
-		"the engine says none": {4, 0, 0, 0, 4},
-	} {
-		if prompt, output := Count(tc.pieces, tc.promptEval, tc.eval); prompt != tc.prompt || output != tc.output {
-			t.Errorf("%s: %d and %d, want %d and %d", name, prompt, output, tc.prompt, tc.output)
 		}
 	}
 }

@@ -78,10 +78,7 @@ func (n *native) isParsed(resp Response, facts Facts) bool {
 	if resp.Text == "" {
 		return resp.Background
 	}
-
-	// A parser may change the text. Only a background job takes that risk, or a request whose client evidently uses the context.
-	wantsContext := resp.Background || n.hasContext()
-	return wantsContext && n.returnsContext(resp) && passesText(facts)
+	return n.returnsContext(resp) && passesText(facts)
 }
 
 // returnsContext reports whether the client gets the "context" field, which has the tokens of the prompt and the response.

@@ -57,7 +57,7 @@ func (r *request) limitFields(tokens int, facts Facts) (fields []rawjson.Field) 
 	}
 
 	limit := numberField(r.ollamaLimitName(), tokens)
-	if r.path != dialect.ChatRoute {
+	if r.path != dialect.ChatRoute && r.path != dialect.GenerateRoute {
 		return append(fields, limit)
 	}
 	if options, ok := withOption(r.Object, limit); ok {
