@@ -23,34 +23,43 @@ Respond only in this format:
 const weatherTool = `{"type":"function","function":{"name":"get_weather","description":"Get the weather.",
 	"parameters":{"type":"object","properties":{"city":{"type":"string"}}}}}`
 
-// TestFieldTrainedToolCallArrivesOnceAfterAKill runs SmolLM2-1.7B-Instruct. Ollama sends a whole call in one record, and then the response's end.
-// So a node dies before that record, after half of its bytes, or between the two records.
-func TestFieldTrainedToolCallArrivesOnceAfterAKill(t *testing.T) {
+// TestFieldTrainedToolCallsArriveOnceAfterAKill runs SmolLM2-1.7B-Instruct. Ollama sends each whole call in one record, and then the
+// response's end. So a node dies before one of these three records, or after half of its bytes.
+func TestFieldTrainedToolCallsArriveOnceAfterAKill(t *testing.T) {
 	pair := newTappedPair(t, map[string]any{"model": "tools", "template": callingTemplate}, "tools.gguf")
+	request := pair.chat(t, "calls", map[string]any{
+		"messages": []map[string]string{{"role": "user", "content": "What is the weather in Paris and in London?"}},
+		"tools":    []json.RawMessage{[]byte(weatherTool)},
+		"stream":   true, "options": map[string]any{"temperature": 0, "num_predict": 80},
+	})
+	want := []string{`["get_weather",{"city":"Paris"}]`, `["get_weather",{"city":"London"}]`}
+	whole := undisturbed(t, pair.engines["one"], []prompt{request})[0].Lines
+	if calls := callsIn(whole); !slices.Equal(calls, want) {
+		t.Fatalf("Ollama alone makes the calls %q, want %q", calls, want)
+	}
+
 	for _, kill := range []struct {
-		name    string
-		at      place
-		streams int
+		name string
+		at   place
 	}{
-		{"before the call", place{isAnyRecord: true}, 2},
-		{"in the call", place{share: 0.5, isAnyRecord: true}, 2},
-		{"after the call", place{pieces: 1, isAnyRecord: true}, 1},
+		{"before the calls", place{isAnyRecord: true}},
+		{"in the first call", place{share: 0.5, isAnyRecord: true}},
+		{"between the calls", place{pieces: 1, isAnyRecord: true}},
+		{"after the calls", place{pieces: 2, isAnyRecord: true}},
 	} {
 		pair.restartKilled(t)
 		t.Run(kill.name, func(t *testing.T) {
-			got, streams := pair.killDuring(t, pair.chat(t, "call", map[string]any{
-				"messages": []map[string]string{{"role": "user", "content": "What is the weather in Paris?"}},
-				"tools":    []json.RawMessage{[]byte(weatherTool)},
-				"stream":   true, "options": map[string]any{"temperature": 0, "num_predict": 40},
-			}), kill.at)
+			got, streams := pair.killDuring(t, request, kill.at)
 			t.Logf("the response ends with %s", got.Lines[len(got.Lines)-1].Text)
 
-			want := []string{`["get_weather",{"city":"Paris"}]`}
 			if calls := callsIn(got.Lines); !slices.Equal(calls, want) || got.Text != "" || got.Reason != "stop" {
 				t.Errorf("got the calls %q, the text %q and the reason %q, want only %q and stop", calls, got.Text, got.Reason, want)
 			}
-			if len(streams) != kill.streams {
-				t.Errorf("the engines generated %d responses, want %d", len(streams), kill.streams)
+			if got, want := writtenIn(got.Lines), writtenIn(whole); got != want {
+				t.Errorf("got the counts %+v, want %+v", got, want)
+			}
+			if len(streams) != 2 {
+				t.Errorf("the engines generated %d responses, want 2", len(streams))
 			}
 		})
 	}

@@ -313,7 +313,8 @@ func TestAnEngineOfAnotherKindGoesOn(t *testing.T) {
 				cut := 0
 				for n := 1; n < len(recs); n++ {
 					b := breakAfter(first, recs[:n])
-					if b.Finished() || len(b.text) > len(want.Text) || bytes.Contains(recs[n-1], []byte("content_block_stop")) {
+					closesText := bytes.Contains(recs[n-1], []byte("content_block_stop")) || bytes.Contains(recs[n-1], []byte("output_text.done"))
+					if b.Finished() || len(b.text) > len(want.Text) || closesText {
 						break // one of the two says more than the other
 					}
 					cut++

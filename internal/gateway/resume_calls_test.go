@@ -78,11 +78,11 @@ func TestEveryToolCallArrivesOnceWhereverTheStreamBreaks(t *testing.T) {
 
 func TestAStreamThatBreaksAfterAToolCallFailsUnlessAModelEndsIt(t *testing.T) {
 	for path, tools := range callingRoutes {
-		for name, engines := range map[string]int{"no other engine": 1, "an engine that makes other calls": 2} {
+		for name, attempts := range map[string]int{"resuming is off": 0, "the other engine makes other calls": 3} {
 			t.Run(path+", "+name, func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
 					var last enginetest.Config
-					h := newSimulatedCluster(t, engines, nil, func(c *enginetest.Config) {
+					h := newSimulatedCluster(t, 2, func(c *Config) { c.Resume.Attempts = attempts }, func(c *enginetest.Config) {
 						last.Seed++
 						c.Length, c.Seed = 40, last.Seed
 					})

@@ -200,6 +200,7 @@ func (r *resumer) rawRequest(
 	if err != nil {
 		return nil, err
 	}
+	next.countPrompt = func(on *cluster.Lease) int { return r.recount(r.x.ctx, on, prompt, before, false).prompt }
 	next.measure = func(text string) (tokenCount, []byte) {
 		whole := before
 		whole.Text = text

@@ -134,12 +134,15 @@ func TestHalfAStreamedCallIsWrittenAnewByTheNextEngine(t *testing.T) {
 	})
 }
 
-func TestHalfASecondCallEndsTheTurnWithTheFirst(t *testing.T) {
+func TestHalfASecondCallIsMadeAgainAfterTheSameFirstOne(t *testing.T) {
 	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
-		got := ask(slices.Concat(hello, callChunks(0, `{"city":`, `"Rome"}`), callChunks(1, `{"city":`)))
-		if got.endsWith(t, "Let me", `{"city":"Rome"}`, 1); !slices.Contains([]string{"stop", "tool_calls", "tool_use", "completed"}, got.reason) {
-			t.Errorf("it ends by %q", got.reason)
-		}
+		first := callChunks(0, `{"city":`, `"Rome"}`)
+		broken := slices.Concat(hello, first, callChunks(1, `{"city":`))
+		got := ask(broken, slices.Concat(first, callChunks(1, `{"city":`, `"Oslo"}`), callsEnd))
+		got.endsWith(t, "Let me", `{"city":"Rome"}{"city":"Oslo"}`, 2)
+
+		// The other engine neither continues nor regenerates the first call.
+		ask(broken, slices.Concat(callChunks(0, `{"city":"Bern"}`), callsEnd)).isRetried(t, 3)
 	})
 }
 

@@ -258,6 +258,7 @@ func TestATranslatedResponseSurvivesItsEngine(t *testing.T) {
 			h.takeSent()
 			h.engines[0].SetFault(enginetest.Fault{Kind: kind, After: 17})
 			got, sent := meaning(t, tc.route, do(h, "POST", tc.route, body).Body.String(), true), h.takeSent()
+			sent = slices.DeleteFunc(sent, func(request string) bool { return strings.Contains(request, `"stream":false`) }) // the count
 			if got != want || len(sent) != 2 || !strings.Contains(sent[1], tc.secondGets) {
 				t.Errorf("%s %s, %v: %q\nwant %q\nthe engines got %q", tc.route, body, kind, got, want, sent)
 			}

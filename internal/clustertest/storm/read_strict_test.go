@@ -13,11 +13,13 @@ import (
 func TestTheReadersNoticeARecordThatIsLostOrRepeated(t *testing.T) {
 	engine := enginetest.New(enginetest.Config{Models: []enginetest.Model{{Name: "m", Thinking: true, Tools: true}}, Length: 14})
 	for _, route := range []string{chatRoute, generateRoute, chatCompletionsRoute, messagesRoute, responsesRoute} {
-		calls := route != generateRoute
-		r := request{route: route, model: "m", stream: true, limit: 14, tools: calls, calls: calls}
+		r := request{route: route, model: "m", stream: true, limit: 14}
+		if route != generateRoute {
+			r.tools, r.calls = true, 1
+		}
 		body := askDirectly(engine, http.MethodPost, route, r.body()).Body.String()
 		want, err := readStream(route, body)
-		if err != nil || !want.succeeded() || want.thinking == "" || want.text == "" || calls && len(want.calls) != 1 {
+		if err != nil || !want.succeeded() || want.thinking == "" || want.text == "" || len(want.calls) != r.calls {
 			t.Fatalf("%s: %+v, %v", route, want, err)
 		}
 		records := slices.Collect(strings.Lines(body))

@@ -41,7 +41,8 @@ export class Writing {
   #heard = this.#began; // when the last byte came
   /** Where each token begins in the text. @type {number[]} */
   #starts = [];
-  #tokens = 0; // with those of thoughts
+  #tokens = 0; // with those of thoughts; a piece of the stream counts as one
+  #counted = 0; // the tokens of the whole response, if an engine has reported them
   #before = 0; // the number of tokens before the newest request
   #resumes = 0;
   #cut = false;
@@ -95,8 +96,8 @@ export class Writing {
   /** Resolves when the answer has ended in any way. Its foot then says how. */
   async run() {
     const problem = await this.#write();
-    const count = this.#tokens === 1 ? '1 token' : `${num(this.#tokens)} tokens, ${this.#rate()} tokens/s`;
-    const figures = `${count}, first token after ${span(this.#first - this.#began)}`;
+    const count = this.#counted === 1 ? '1 token, ' : `${num(this.#counted)} tokens, ${this.#rate()} tokens/s, `;
+    const figures = `${this.#counted ? count : ''}first token after ${span(this.#first - this.#began)}`;
     const end = this.#cut ? '. The response reached its length limit.' : '';
     this.answer.foot = problem || `${this.model}: ${this.#tokens ? figures : 'empty response'}${end}`;
   }
@@ -115,7 +116,10 @@ export class Writing {
     return `${rate} tokens/s`;
   }
 
-  #rate() { return num(this.#last > this.#first && this.#first ? (this.#tokens - 1) / (this.#last - this.#first) * 1000 : 0); }
+  #rate() {
+    const tokens = this.#counted || this.#tokens;
+    return num(this.#last > this.#first && this.#first ? (tokens - 1) / (this.#last - this.#first) * 1000 : 0);
+  }
 
   /** Returns what went wrong, or ''. @returns {Promise<string>} */
   async #write() {
@@ -224,6 +228,7 @@ export class Writing {
         if (record.error) throw Object.assign(new Error(record.error), { status: 500 });
         this.#add(record.message?.content || '', record.message?.thinking || '');
         this.#cut = record.done_reason === 'length';
+        this.#counted = continued ? 0 : record.eval_count ?? 0; // the count of a continuation covers only the rest
         this.#stop.signal.throwIfAborted();
         if (record.done) return true;
       }
