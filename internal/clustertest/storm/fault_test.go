@@ -83,6 +83,12 @@ func drawFault(random *rand.Rand, p *plan, victim int, members []int) fault {
 	}
 	f := fault{kind: oneOf(random, lots...), nodes: []int{victim}, delay: between(random, 0, 2*time.Second)}
 	f.lasts = between(random, 100*time.Millisecond, oneOf(random, 2*time.Second, 6*time.Second, 18*time.Second))
+	if p.agents && chance(random, 70) {
+		f.kind, f.engine = engineFault, drawFaultAfterCall(random)
+		f.lasts += 6 * time.Second
+		return f
+	}
+
 	switch f.kind {
 	case partitionFault:
 		if other := oneOf(random, members...); other != victim && len(members) > 2 {
@@ -109,9 +115,15 @@ func (p *plan) canSpare(victim int, members []int) bool {
 	return alike > 2 && victim > 0 && (p.provider == nil || p.provider.node != victim)
 }
 
+// drawFaultAfterCall draws a fault that hits a response after its first or second tool call. The first call is the fifth record of a
+// plain model, and the thirteenth of one that thinks.
+func drawFaultAfterCall(random *rand.Rand) enginetest.Fault {
+	kind := oneOf(random, enginetest.FaultReset, enginetest.FaultError500, enginetest.FaultTruncate, enginetest.FaultFreeze)
+	return enginetest.Fault{Kind: kind, After: oneOf(random, 5, 13) + oneOf(random, 0, 0, 1, 2)}
+}
+
 func drawEngineFault(random *rand.Rand) enginetest.Fault {
-	const firstCall = 5 // the records up to a plain model's first tool call
-	f := enginetest.Fault{After: oneOf(random, 0, 0, firstCall, random.IntN(8), random.IntN(16), random.IntN(24)), Kind: oneOf(random,
+	f := enginetest.Fault{After: oneOf(random, 0, 0, random.IntN(8), random.IntN(16), random.IntN(24)), Kind: oneOf(random,
 		enginetest.FaultFreeze, enginetest.FaultFreeze, enginetest.FaultFreeze, enginetest.FaultFreeze,
 		enginetest.FaultError500, enginetest.FaultError500, enginetest.FaultTruncate, enginetest.FaultTruncate,
 		enginetest.FaultBusy, enginetest.FaultBusy, enginetest.FaultReset, enginetest.FaultRefuse, enginetest.FaultGarbage,

@@ -24,6 +24,7 @@ type plan struct {
 	files      bool // the Ollamas keep their models in folders, and the operator pulls, places and deletes models
 	gpus       bool // see drawGPUs
 	warm       bool // all models are loaded from the start
+	agents     bool // all chats have tools, and most faults break a response after a tool call
 }
 
 // modelPlan is how the models behave, on all engines alike.
@@ -69,6 +70,7 @@ func drawPlan(seed uint64) *plan {
 		model:      modelPlan{length: 20 + random.IntN(20), closedTemplate: chance(random, 30), continuesJSON: chance(random, 60)},
 		files:      chance(random, 35),
 		warm:       chance(random, 70),
+		agents:     seed%5 == 0,
 	}
 	p.drawNodes(random)
 	if chance(random, 25) {

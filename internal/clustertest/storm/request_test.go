@@ -76,7 +76,7 @@ func drawRequest(random *rand.Rand, p *plan, c clientPlan, id string) request {
 	chats := r.route != generateRoute && r.route != completionsRoute
 	hasFormat := r.route != completionsRoute && r.route != messagesRoute
 	switch {
-	case chats && chance(random, 35):
+	case chats && (chance(random, 35) || p.agents):
 		r.tools, r.calls = true, oneOf(random, 0, 0, 1, 2, 2, 3)
 	case hasFormat && chance(random, 20):
 		r.json = true
