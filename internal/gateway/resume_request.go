@@ -200,11 +200,11 @@ func (r *resumer) rawRequest(
 	if err != nil {
 		return nil, err
 	}
-	next.countPrompt = func(on *cluster.Lease) int { return r.recount(r.x.ctx, on, prompt, before, false).prompt }
+	next.countPrompt = func(on *cluster.Lease) int { return r.recountAtEnd(on, prompt, before, false).prompt }
 	next.measure = func(text string) (tokenCount, []byte) {
 		whole := before
 		whole.Text = text
-		return r.recount(r.x.ctx, lease, prompt, whole, true), r.askForContext(r.x.ctx, lease, prompt, whole)
+		return r.recountAtEnd(lease, prompt, whole, true), r.askForContext(r.x.ctx, lease, prompt, whole)
 	}
 	return r.promptRequest(dialect.GenerateRoute, body), nil
 }

@@ -84,10 +84,24 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	return count
 }
 
+// mayCountAtEnd reports whether an engine may be asked for counts after the response. A fallback provider would charge for the prompt
+// again, and after a keep_alive of 0 the engine would have to load the model again.
+func (r *resumer) mayCountAtEnd(lease *cluster.Lease) bool {
+	return !lease.IsFallback() && !r.req.has(dialect.NoKeepAlive)
+}
+
+// recountAtEnd is recount for a response that has ended.
+func (r *resumer) recountAtEnd(lease *cluster.Lease, p rawPrompt, resp resume.Response, withText bool) tokenCount {
+	if !r.mayCountAtEnd(lease) {
+		return tokenCount{}
+	}
+	return r.recount(r.x.ctx, lease, p, resp, withText)
+}
+
 // countPrompt has an engine count the tokens of the client's prompt at the end of a response, when it usually has them in its KV cache.
-// It returns 0 if that fails or takes long. A fallback provider is not asked, because it would charge for the prompt again.
+// It returns 0 if that fails or takes long.
 func (r *resumer) countPrompt(ctx context.Context, lease *cluster.Lease) int {
-	if lease.IsFallback() {
+	if !r.mayCountAtEnd(lease) {
 		return 0
 	}
 	ctx, cancel := context.WithTimeout(ctx, r.g.cfg().Stall.Floor)

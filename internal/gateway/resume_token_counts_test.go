@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 
@@ -80,6 +81,18 @@ func TestCountsThatNoEngineHasConfirmedAreLeftOut(t *testing.T) {
 			t.Errorf("%s: got %d and %d tokens, want none", name, u.Prompt, u.Output)
 		}
 	}
+}
+
+func TestAModelThatIsUnloadedAfterItsResponseIsNotLoadedAgainForACount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newSimulatedCluster(t, 2, patient, func(c *enginetest.Config) { c.Length = 40 })
+		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
+		_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "tell me", callingRoutes["/api/chat"]+`,"keep_alive":0`))
+
+		if got := listen(t, "/api/chat", text); got.ends != 1 || strings.Contains(text, "eval_count") {
+			t.Errorf("got %s, want a whole response without counts", text)
+		}
+	})
 }
 
 func TestCountingReadsNoTokenTwiceAndTheSchedulerLearnsItsTime(t *testing.T) {
