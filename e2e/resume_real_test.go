@@ -166,7 +166,9 @@ func newAlteringProxy(t *testing.T, engine, before, after string) *alteringProxy
 		if err != nil {
 			return // the node has left
 		}
-		if r.URL.Path == "/api/generate" && gjson.GetBytes(body, "raw").Bool() {
+		// A response that returns a context is continued through an empty template, and not in raw mode.
+		isRendered := gjson.GetBytes(body, "raw").Bool() || gjson.GetBytes(body, "template").Str != ""
+		if r.URL.Path == "/api/generate" && isRendered {
 			alters := bytes.Contains(body, []byte(p.before))
 			body = bytes.Replace(body, []byte(p.before), []byte(p.after), 1)
 			if gjson.GetBytes(body, "stream").Bool() { // the other requests only count tokens

@@ -65,6 +65,7 @@ type accident struct {
 	strays        bool   // without its grammar, the model leaves the schema
 	after         string // the last token of the first machine, without its name
 	seen          string // the last token that the client gets before the death; "" for none
+	agrees        bool   // both machines make the same first call
 }
 
 // tokens returns what a machine generates after a prompt. Every word has the machine's name, so no two machines agree.
@@ -107,7 +108,11 @@ func (f family) tokens(a accident, machine, prompt string, grammar bool) (all []
 	}
 	all = append(all, words...)
 	for i := range a.calls {
-		all = append(all, f.call[0], fmt.Sprint("c", i, machine), f.call[1])
+		argument := fmt.Sprint("c", i, machine)
+		if i == 0 && a.agrees {
+			argument = "c0b"
+		}
+		all = append(all, f.call[0], argument, f.call[1])
 	}
 	return slices.DeleteFunc(all, func(token string) bool { return token == "" })
 }
@@ -222,7 +227,9 @@ func (m *scriptedMachine) write(w http.ResponseWriter, r *http.Request, q gjson.
 	number, _ := strconv.Atoi(tag[1])
 	a := m.accidents[number]
 	m.mu.Lock()
-	m.prompts[number] = prompt
+	if onlyCounts := q.Get("n_predict").Int() == 1; !onlyCounts {
+		m.prompts[number] = prompt
+	}
 	dies := m.dies && !(m.diesOnce && m.stopped[number])
 	m.mu.Unlock()
 	tokens, end := m.family.tokens(a, m.name, prompt, q.Get("grammar").Exists() || q.Get("json_schema").Exists()), "eos"

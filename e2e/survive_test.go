@@ -74,7 +74,8 @@ var accidents = []accident{
 	{name: "a silent call after thinking", tools: true, thinks: true, calls: 1, after: "c0", seen: "t4"},
 	{name: "a silent call after text", tools: true, words: 9, calls: 1, after: "c0", seen: "w8"},
 	{name: "a silent call after both", tools: true, thinks: true, words: 9, calls: 1, after: "c0", seen: "w8"},
-	{name: "the second call", tools: true, words: 9, calls: 2, after: "c1", seen: "c0"},
+	{name: "the second call", tools: true, agrees: true, words: 9, calls: 2, after: "c1", seen: "c0"},
+	{name: "the second call after another first one", tools: true, words: 9, calls: 2, after: "c1", seen: "c0"},
 	{name: "JSON", schema: true, words: 9, after: "w4", seen: "w4"},
 	{name: "JSON after thinking", schema: true, thinks: true, words: 9, after: "w4", seen: "w4"},
 	{name: "JSON that strays", schema: true, strays: true, words: 9, after: "w4", seen: "w4"},
@@ -149,7 +150,8 @@ func survive(t *testing.T, ollama string, f family) {
 		got := readTurn(streams[i].String())
 		if strings.HasPrefix(got.End, "502 server error: ") && f.mayLose(a) {
 			retried[a.name]++
-			if strings.Contains(got.Thinking+got.Text, "a ") || strings.HasSuffix(got.Text, "a") || len(got.Calls) > 0 {
+			hasNewCall := slices.ContainsFunc(got.Calls, func(call string) bool { return call != a.seen+"b" }) || len(got.Calls) > 1
+			if strings.Contains(got.Thinking+got.Text, "a ") || strings.HasSuffix(got.Text, "a") || hasNewCall {
 				t.Errorf("%s on %s has a part of the second answer before its error: %+v", a.name, paths[i], got)
 			}
 			continue
@@ -184,7 +186,9 @@ func (f family) mayLose(a accident) bool {
 	switch {
 	case a.strays:
 		return true
-	case !strings.HasPrefix(a.seen, "w"): // the client has no text, or a whole call
+	case a.seen == "c0": // a seam is new text where the call has to be repeated
+		return !a.agrees || f.closes || f.seam != ""
+	case !strings.HasPrefix(a.seen, "w"): // the client has no text
 		return false
 	}
 	return f.closes && (a.tools || a.thinks)
@@ -202,8 +206,8 @@ func (f family) desired(a accident) turn {
 		had = int(a.seen[1]-'0') + 1
 	}
 	switch {
-	case a.seen == "c0": // the turn ends with the call that the client has
-		return turn{Text: words("w", 0, a.words, "b"), Calls: []string{"c0b"}, End: "calls"}
+	case a.seen == "c0":
+		return turn{Text: words("w", 0, a.words, "b"), Calls: []string{"c0b", "c1a"}, End: "calls"}
 	case strings.HasPrefix(a.seen, "t"):
 		want.Thinking, had = words("t", 0, had, "b")+"\n\n"+words("t", 0, thoughts, "a"), 0
 	case a.thinks:
