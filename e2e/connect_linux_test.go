@@ -129,7 +129,7 @@ func newPausingModel() *pausingModel {
 	var all []accident
 	for _, a := range accidents {
 		for _, path := range chatRoutes {
-			if !a.schema {
+			if !a.schema && !families[0].mayLose(a) {
 				all, model.paths = append(all, a), append(model.paths, path)
 			}
 		}

@@ -186,8 +186,8 @@ func (f family) mayLose(a accident) bool {
 	switch {
 	case a.strays:
 		return true
-	case a.seen == "c0": // a seam is new text where the call has to be repeated
-		return !a.agrees || f.closes || f.seam != ""
+	case a.seen == "c0":
+		return !a.agrees || f.closes
 	case !strings.HasPrefix(a.seen, "w"): // the client has no text
 		return false
 	}

@@ -94,6 +94,9 @@ func (r *Continuation) Append(b []byte, ev Event) ([]byte, error) {
 	return b, nil
 }
 
+// RepeatsCalls reports whether the other response has yet to make a call that the client has.
+func (r *Continuation) RepeatsCalls() bool { return !r.repeated.caughtUp() }
+
 // Reason returns the finish reason, as Ollama names it.
 func (r *Continuation) Reason() string { return OllamaReason(r.reason) }
 

@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"strings"
 	"unicode/utf16"
 	"unicode/utf8"
 )
@@ -139,6 +140,11 @@ func (r *Repeat) Follow(ev Event) (more, same bool) {
 	text, sameText := r.text.newText(ev.Text)
 	if !sameThinking || !sameText || !r.calls.follow(&ev) {
 		return false, false
+	}
+
+	// Some parsers pass on the white space before a call.
+	if !hadAllCalls && strings.TrimSpace(Unescape(text)) == "" {
+		text = nil
 	}
 
 	// A response differs too if it goes on to something else before it has repeated all that the client has.

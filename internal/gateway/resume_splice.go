@@ -189,6 +189,10 @@ func (c *continued) add(record []byte, e dialect.Event) (err error) {
 
 	// The piece is divided into thinking and text as the client expects it, and joined to the text so far.
 	e = next.corrected(e)
+	precedesRepeatedCall := c.rest.RepeatsCalls() && len(trimmed(e.Text)) == 0
+	if precedesRepeatedCall {
+		e.Text = nil
+	}
 	e.Text = c.keep(next.seam.Join(e.Text))
 	if err := c.check(e); err != nil {
 		return err

@@ -138,7 +138,7 @@ func TestHalfASecondCallIsMadeAgainAfterTheSameFirstOne(t *testing.T) {
 	onEveryWay(t, "tools", func(t *testing.T, ask func(...[]timed) agentsResponse, _, _ string) {
 		first := callChunks(0, `{"city":`, `"Rome"}`)
 		broken := slices.Concat(hello, first, callChunks(1, `{"city":`))
-		got := ask(broken, slices.Concat(first, callChunks(1, `{"city":`, `"Oslo"}`), callsEnd))
+		got := ask(broken, slices.Concat([]timed{chunkWith("content", `"\n"`)}, first, callChunks(1, `{"city":`, `"Oslo"}`), callsEnd))
 		got.endsWith(t, "Let me", `{"city":"Rome"}{"city":"Oslo"}`, 2)
 
 		// The other engine neither continues nor regenerates the first call.
