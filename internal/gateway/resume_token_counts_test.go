@@ -1,10 +1,12 @@
 package gateway
 
 import (
+	"strings"
 	"testing"
 	"testing/synctest"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
@@ -21,6 +23,7 @@ func TestCountsAndLimitsHoldWhenARecordHasSeveralTokens(t *testing.T) {
 		{"a token of the tokenizer's own", "/api/generate", "bos", `"options":{"num_predict":30}`, []int{5}},
 		{"OpenAI", "/v1/chat/completions", "m", `"stream":true,"max_tokens":30,"stream_options":{"include_usage":true}`, []int{5}},
 		{"responses", "/v1/responses", "m", `"stream":true,"max_output_tokens":30`, []int{5}},
+		{"tools", "/api/chat", "tools", `"tools":[{"type":"function","function":{"name":"f"}}]`, []int{5}},
 		{"Anthropic", "/v1/messages", "m", `"stream":true`, []int{5}},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -60,13 +63,36 @@ func TestUsageOfAContinuedResponse(t *testing.T) {
 	}{
 		{"records with several tokens", 20, 45, 20, 25},
 		{"two tokens that are read as one", 20, 29, 20, 10},
-		{"an engine that did not count", 0, 30, 20, 10},
 	} {
 		u := tokenCount{prompt: tc.counted}.usage(10, cluster.Outcome{PromptTokens: tc.read, OutputTokens: 7})
 		if u.Prompt != tc.wantPrompt || u.Output != tc.wantBegun+7 {
 			t.Errorf("%s: %d and %d tokens, want %d and %d", tc.name, u.Prompt, u.Output, tc.wantPrompt, tc.wantBegun+7)
 		}
 	}
+}
+
+func TestCountsThatNoEngineHasConfirmedAreLeftOut(t *testing.T) {
+	for name, u := range map[string]dialect.Usage{
+		"the prompt was not counted":   tokenCount{}.usage(10, cluster.Outcome{PromptTokens: 30, OutputTokens: 7}),
+		"the last engine reports none": tokenCount{prompt: 20}.usage(10, cluster.Outcome{}),
+		"at the token limit":           tokenCount{}.atLimit(10),
+	} {
+		if u.Prompt != 0 || u.Output != 0 {
+			t.Errorf("%s: got %d and %d tokens, want none", name, u.Prompt, u.Output)
+		}
+	}
+}
+
+func TestAModelThatIsUnloadedAfterItsResponseIsNotLoadedAgainForACount(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newSimulatedCluster(t, 2, patient, func(c *enginetest.Config) { c.Length = 40 })
+		h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
+		_, text := h.ask(t, "/api/chat", bodyFor("/api/chat", "tools", "tell me", callingRoutes["/api/chat"]+`,"keep_alive":0`))
+
+		if got := listen(t, "/api/chat", text); got.ends != 1 || strings.Contains(text, "eval_count") {
+			t.Errorf("got %s, want a whole response without counts", text)
+		}
+	})
 }
 
 func TestCountingReadsNoTokenTwiceAndTheSchedulerLearnsItsTime(t *testing.T) {
