@@ -38,6 +38,8 @@ try {
   await expect.poll(words).toBe('w0 w1 w2 w3 w4 w5 w6 w7 w8')
   await expect(page.locator('.seam')).toHaveCount(closed ? 0 : 1)
   await expect(page.getByText('regenerated from the beginning')).toBeVisible({ visible: closed })
+  // A continuation counts only the rest of the response.
+  await expect(page.locator('.turn .foot')).toHaveText(closed ? /: \d+ tokens, / : /: first token after/)
 
   await page.getByRole('button', { name: 'Retry', exact: true }).click()
   await page.getByText('has reached').waitFor()
