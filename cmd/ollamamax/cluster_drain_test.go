@@ -107,3 +107,24 @@ func TestARemovalWithoutItsModelsStopsTheirCopies(t *testing.T) {
 		l.wantNoCopy("m")
 	}, limitBandwidth)
 }
+
+func TestARemovalLetsADownloadFromTheRegistryGoOn(t *testing.T) {
+	simulateLibrary(t, func(l *library) {
+		digest := l.publish("m", 1)
+		command(l.t, l.a, "pull m --nodes c", 0)
+		l.slowDown()
+		placement := `{"nodes":["b","c"],"replicas":2}`
+		ctx, cancel := context.WithTimeout(l.t.Context(), 3*time.Second)
+		defer cancel()
+		l.a.AskContext(ctx, "PUT", "/api/v1/models/m/placement", placement)
+		l.Await("a copy", func() bool { return len(l.a.View().Copies("m")) == 1 })
+		l.c.PowerOff()
+		time.Sleep(15 * time.Second)
+
+		command(l.t, l.a, "remove c --force", 0, "removed c")
+		time.Sleep(10 * time.Minute)
+		if onA, onB := l.digestOn(l.a, "m"), l.digestOn(l.b, "m"); onA != "" || onB != digest {
+			l.t.Errorf("got %q on a and %q on b, want the model only on b", onA, onB)
+		}
+	}, limitBandwidth)
+}

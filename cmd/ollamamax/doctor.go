@@ -107,11 +107,7 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	// The list of models is also needed only for warnings and suggestions.
 	var list api.Models
 	_ = c.Get(ctx, "/api/v1/models", &list)
-	findings = append(findings, doctor.DescribeVersions(status.Nodes, list.Models)...)
-	findings = append(findings, doctor.WarnOfOldOllamas(status.Nodes, list.Models)...)
-	findings = append(findings, doctor.SuggestForNewNodes(status.Nodes, list.Models)...)
-	findings = append(findings, doctor.DiagnoseCopies(status.Copies)...)
-	return append(findings, doctor.SuggestReplicas(list.Models, status.Copies...)...)
+	return append(findings, doctor.DiagnoseModels(status, list.Models)...)
 }
 
 // diagnoseStopped finds out why a request to this machine's node has failed.

@@ -30,8 +30,8 @@ func TestFaultsSayWhatToDo(t *testing.T) {
 	if strings.Contains(out, "unload models") || strings.Contains(out, "Evidence:       over") {
 		t.Errorf("something else is shown with a fault:\n%s", out)
 	}
-	back := `{"faults":[{"what":"tower stopped answering","severity":"critical","since":"2025-06-01T12:00:00Z","ended":null,"timeline":[{"at":"2025-06-01T12:01:00Z","text":"over"},{"at":"2025-06-01T12:09:00Z","text":"again"}]}]}`
-	if out, _, err := startFakeNode(t, 200, back).run(t, "faults"); err != nil || !strings.Contains(out, "again since ") || !strings.Contains(out, ":09)") {
+	back := `{"faults":[{"what":"tower stopped answering","severity":"critical","since":"2025-06-01T12:00:00Z","ended":null,"timeline":[{"at":"2025-06-01T12:00:00Z","text":"refused"},{"at":"2025-06-01T12:01:00Z","text":"over"},{"at":"2025-06-01T12:09:00Z","text":"again"}]}]}`
+	if out, _, err := startFakeNode(t, 200, back).run(t, "faults"); err != nil || !strings.Contains(out, "again since ") || !strings.Contains(out, ":09)") || strings.Contains(out, "refused") {
 		t.Errorf("a fault that is back: %v\n%s", err, out)
 	}
 	if out, _, err := n.run(t, "faults", "--json"); err != nil || out != body {

@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -64,8 +63,15 @@ func printResolvedFaults(w *tabwriter.Writer, faults []cluster.Incident) {
 
 // printEvidence prints the newest signs of a fault, such as the engine's own error.
 func printEvidence(w *tabwriter.Writer, f cluster.Incident) {
-	isStateChange := func(e cluster.IncidentEvent) bool { return e.Text == cluster.FaultOver || e.Text == cluster.FaultAgain }
-	signs := slices.DeleteFunc(slices.Clone(f.Timeline), isStateChange)
+	// An earlier occurrence may have had another cause.
+	var signs []cluster.IncidentEvent
+	for _, e := range f.Timeline {
+		if e.Text == cluster.FaultAgain {
+			signs = nil
+		} else if e.Text != cluster.FaultOver {
+			signs = append(signs, e)
+		}
+	}
 
 	const maxSigns = 3
 	newest := signs[max(0, len(signs)-maxSigns):]

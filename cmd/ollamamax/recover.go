@@ -22,12 +22,15 @@ func recoverCommand() *cobra.Command {
 			"If the service is installed, its data is used: run this with sudo on Linux, or as administrator on Windows.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			cfg, err := configToRecover(file, dir)
+			isService := file == "" && dir == "" && thisService().Installed()
+			cfg, err := configToRecover(isService, file, dir)
 			if err != nil {
 				return err
 			}
-			if err := becomeOwnerOf(cfg.Node.DataDir); err != nil {
-				return err
+			if isService {
+				if err := becomeOwnerOf(cfg.Node.DataDir); err != nil {
+					return err
+				}
 			}
 			log, err := telemetry.NewLogger(cfg.Telemetry, cmd.Root().ErrOrStderr(), new(slog.LevelVar))
 			if err != nil {
@@ -51,9 +54,9 @@ func recoverCommand() *cobra.Command {
 	return cmd
 }
 
-// configToRecover returns the settings of the node that the flags name, or else of the node on this machine.
-func configToRecover(file, dir string) (config.Config, error) {
-	if s := thisService(); file == "" && dir == "" && s.Installed() {
+// configToRecover returns the settings of the service, or else of the node that the flags name.
+func configToRecover(isService bool, file, dir string) (config.Config, error) {
+	if s := thisService(); isService {
 		cfg, err := config.Load(s.Config)
 		cfg.Node.DataDir = dataDir(s, cfg)
 		return cfg, err

@@ -53,7 +53,8 @@ type HistoryEntry struct {
 	Gains Gains `json:"gains,omitzero"`
 }
 
-// NodeWork is one node's part of a request. Its tokens include those that it has generated again after a failover.
+// NodeWork is one node's part of a request. Its tokens include those that it has generated again after a failover. They are 0 if the
+// node has failed after a tool call, whose length only its engine knew.
 type NodeWork struct {
 	Node         string `json:"node"`
 	PromptTokens int64  `json:"prompt_tokens,omitempty"` // only of a batch

@@ -37,16 +37,14 @@ func (c *Control) diagnose(r *http.Request) (int, any, error) {
 	}
 
 	status := statusOfView(c.deps.View(), nil)
+	status.Copies = copiesIn(c.deps.View(), nil)
 	network := c.recentNetwork(r.Context(), status.Nodes, params["fresh"])
 	models := listModels(c.deps)
 
 	findings := slices.Concat(
 		doctor.Diagnose(status, network, c.deps.Faults()),
 		doctor.DiagnoseAdded(status, nil, c.deps.Engines.Problems()),
-		doctor.DescribeVersions(status.Nodes, models),
-		doctor.WarnOfOldOllamas(status.Nodes, models),
-		doctor.SuggestForNewNodes(status.Nodes, models),
-		doctor.SuggestReplicas(models),
+		doctor.DiagnoseModels(status, models),
 	)
 	return http.StatusOK, doctor.NewResult(findings), nil
 }

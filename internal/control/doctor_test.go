@@ -56,11 +56,13 @@ func TestTheDoctorsFindingsAreCurrentAndHaveTopics(t *testing.T) {
 	c.ask(t, "GET", "/api/v1/doctor", "", nil)
 	c.alpha.DiskFree = 2e9
 	c.beta.State = cluster.Drained
+	c.beta.FailedFetches = []cluster.Fetch{{Name: "m", State: cluster.CopyFailed, Reason: "no room"}}
 	var result doctor.Result
 	c.ask(t, "GET", "/api/v1/doctor", "", &result)
 	for what, topic := range map[string]doctor.Topic{
 		"its disk is almost full: 2.0 GB free":               "",
 		"its clock differs from the clock of beta by 1h0m0s": "",
+		"m: the copy to beta has failed: no room":            "",
 		"it is drained, so it gets no new requests":          doctor.TopicDrained,
 	} {
 		matches := func(f doctor.Check) bool { return f.What == what && f.Topic == topic && f.Status == "fix" }

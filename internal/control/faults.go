@@ -42,22 +42,25 @@ func (c *Control) getFault(r *http.Request) (int, any, error) {
 	return 0, nil, &api.Error{Code: api.CodeNotFound, Message: "no fault " + id, Hint: "`ollamamax faults --json` lists the ids"}
 }
 
-// downWithoutFault returns the nodes that are neither up nor asleep, and have no open fault yet. A fault opens only after a grace period,
-// because a silent node may just be very busy.
+// downWithoutFault returns the nodes that are down or whose engine is, and that have no open fault yet. A fault opens only after a grace
+// period, because a silent node may just be very busy, and an engine may be restarting.
 func downWithoutFault(v *cluster.View, faults []cluster.Incident, now time.Time) (down []api.DownNode) {
 	for _, n := range v.Nodes {
 		namesNode := func(f cluster.Incident) bool {
 			return f.Ended == nil && slices.ContainsFunc(f.Machines, func(m cluster.Affected) bool { return m.ID == n.ID })
 		}
-		if n.Condition == cluster.Alive || n.Asleep || slices.ContainsFunc(faults, namesNode) {
+		if n.Asleep || slices.ContainsFunc(faults, namesNode) {
 			continue
 		}
 
-		state := "not responding"
-		if n.Condition == cluster.Dead {
-			state = n.Unreachable(now)
+		switch {
+		case n.Condition == cluster.Dead:
+			down = append(down, api.DownNode{Node: n.Name, State: n.Unreachable(now)})
+		case n.Condition != cluster.Alive:
+			down = append(down, api.DownNode{Node: n.Name, State: "not responding"})
+		case n.Engine != nil && n.Engine.Condition == cluster.EngineDown:
+			down = append(down, api.DownNode{Node: n.Name, State: "up, but its engine is down"})
 		}
-		down = append(down, api.DownNode{Node: n.Name, State: state})
 	}
 	return down
 }

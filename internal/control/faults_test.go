@@ -49,6 +49,7 @@ func TestFaultsNameEveryNodeThatTheStatusDoesNotCountAsUp(t *testing.T) {
 		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
 		{ID: "id-beta", Name: "beta", Condition: cluster.Suspect},
 		{ID: "id-delta", Name: "delta", Condition: cluster.Dead},
+		{ID: "id-gamma", Name: "gamma", Condition: cluster.Alive, EngineState: cluster.EngineState{Engine: &cluster.Engine{Condition: cluster.EngineDown}}},
 		{ID: "id-known", Name: "known", Condition: cluster.Dead},
 		{ID: "id-sleeper", Name: "sleeper", Condition: cluster.Dead, Asleep: true},
 	})
@@ -58,7 +59,7 @@ func TestFaultsNameEveryNodeThatTheStatusDoesNotCountAsUp(t *testing.T) {
 	}
 	var all api.Faults
 	h.ask(t, "GET", "/api/v1/faults", "", &all)
-	if want := []api.DownNode{{Node: "beta", State: "not responding"}, {Node: "delta", State: "unreachable"}}; !slices.Equal(all.Down, want) {
+	if want := []api.DownNode{{Node: "beta", State: "not responding"}, {Node: "delta", State: "unreachable"}, {Node: "gamma", State: "up, but its engine is down"}}; !slices.Equal(all.Down, want) {
 		t.Errorf("got %v, want %v", all.Down, want)
 	}
 }

@@ -79,21 +79,21 @@ func (c *Control) evacuateBefore(next func(*http.Request) (int, any, error), s *
 	return s.write([]byte(`{"status":"` + api.Success + `"}`))
 }
 
-// giveUpCopies ends the copies of models whose last replica is about to leave the cluster.
+// giveUpCopies ends the copies of users' own models whose last replica is about to leave the cluster. The leader would try in vain to
+// finish them. Any other copy goes on from the model's registry.
 func (c *Control) giveUpCopies(ctx context.Context, models []cluster.Model) {
 	// Neither a slow node nor an error may hold up the removal. A copy that goes on reports that it has no source.
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
 	for _, m := range models {
-		if len(c.deps.View().Copies(m.Name)) == 0 {
+		if desired, _ := c.deps.State().DesiredModel(m.Name); !desired.Made || len(c.deps.View().Copies(m.Name)) == 0 {
 			continue
 		}
 		_, _ = c.deps.CancelCopies(ctx, m.Name, "")
 
-		// No registry has a user's own model, so the leader would try in vain to restore its replica.
 		desired, _ := c.deps.State().DesiredModel(m.Name)
-		if desired.Made && len(c.deps.View().Replicas(m.Name)) == 1 {
+		if len(c.deps.View().Replicas(m.Name)) == 1 {
 			forget := &cluster.Forget{Model: desired.Name, Kept: true, Seen: desired.Version}
 			_ = c.deps.Apply(ctx, cluster.Command{At: c.deps.Now(), Forget: forget})
 		}

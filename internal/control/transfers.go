@@ -93,3 +93,15 @@ func (c *Control) transfers(r *http.Request) api.Transfers {
 	slices.Sort(list.Missing)
 	return list
 }
+
+// copiesIn describes the copies that the nodes report. withoutFailover are the models that only one node has.
+func copiesIn(v *cluster.View, withoutFailover []string) (copies []api.Copy) {
+	for _, reported := range v.AllCopies() {
+		isRepair := v.Holds(reported.Node.ID, reported.Name, reported.Digest)
+		copies = append(copies, api.Copy{
+			Model: reported.Name, Node: reported.Node.Name, State: string(reported.State), Text: reported.Describe(),
+			ForFailover: slices.Contains(withoutFailover, reported.Name) && !isRepair,
+		})
+	}
+	return copies
+}

@@ -16,7 +16,7 @@ func DiagnoseCopies(copies []api.Copy) (findings []Finding) {
 		findings = append(findings, Finding{
 			Where:   plaintext.Line(c.Node),
 			What:    name + ": " + plaintext.Line(c.Text),
-			Remedy:  "Remove the cause, and the cluster tries again within a few minutes. To give up, run `ollamamax cancel " + name + "`",
+			Remedy:  "Remove the cause; the cluster keeps trying. To give up, run `ollamamax cancel " + name + "`",
 			Warning: c.State == api.TransferRetrying,
 		})
 	}

@@ -10,6 +10,17 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
+// DiagnoseModels returns all findings about the cluster's models and their copies.
+func DiagnoseModels(s api.Status, models []api.Model) []Finding {
+	return slices.Concat(
+		DescribeVersions(s.Nodes, models),
+		WarnOfOldOllamas(s.Nodes, models),
+		SuggestForNewNodes(s.Nodes, models),
+		DiagnoseCopies(s.Copies),
+		SuggestReplicas(models, s.Copies...),
+	)
+}
+
 // SuggestReplicas says how to replicate the models that have only one replica. It does not warn, because every model starts with one.
 // A model whose copy has begun needs no such advice.
 func SuggestReplicas(models []api.Model, copies ...api.Copy) []Finding {

@@ -146,7 +146,7 @@ func (e *Engine) fetch(ctx context.Context, path string) ([]byte, http.Header, e
 		return nil, nil, fmt.Errorf("query the engine's %s: %w", path, err)
 	}
 	err = e.checkResponse(resp.StatusCode, body)
-	if errors.Is(err, errLoading) {
+	if errors.Is(err, errLoading) || isErrorResponse(err) {
 		return nil, nil, err
 	}
 	if err != nil {

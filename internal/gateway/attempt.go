@@ -34,8 +34,9 @@ type attempt struct {
 
 	// These are measured from sent. Unlike the outcome, they are not reset when a background job is paused.
 	firstToken, lastToken time.Duration
-	// generated is the engine's own count of its tokens, or else the number of its records with output.
-	generated int
+	records               int // with output, which it has added to the response
+	callRecords           int // those of them that have a tool call
+	generated             int // the engine's own count of its tokens, or 0
 
 	attemptWindow
 	dropped []string // the fields that the request's translation has left out

@@ -318,7 +318,7 @@ func (a *attempt) readUsage(req *request) {
 func (a *attempt) setTokenCounts(u dialect.Usage) {
 	a.outcome.PromptTokens = u.Prompt
 	a.outcome.OutputTokens = u.Output
-	a.generated = cmp.Or(u.Output, a.generated)
+	a.generated = u.Output
 	a.outcome.CachedTokens = u.Cached
 }
 

@@ -110,6 +110,9 @@ func (s *stream) expectedSilence() time.Duration {
 		return s.g.beforeFirstToken(s.req, a)
 	case !s.mayBeSilent() || s.tracker.Finished():
 		return 0
+	case s.calls.hasWhole() && !s.sink.aggregates():
+		// The engine may be writing a long next call. A hedge would have to repeat the earlier calls exactly, and might then go on otherwise.
+		return s.longestSilence()
 	}
 	return silenceMargin * s.g.cfg().Stall.Ceiling
 }
@@ -169,8 +172,12 @@ func (p *gaps) limit(s Stall) time.Duration {
 // noteToken records the silence before a token, unless the engine is expected to be silent there.
 func (s *stream) noteToken(e dialect.Event) {
 	mayBeSilent := s.mayBeSilent()
-	if e.HasOutput() {
-		s.current.generated++
+	if e.Tool {
+		s.current.callRecords++
+	}
+	if e.Tool || len(e.Text)+len(e.Thinking) > 0 {
+		s.current.records++
+		s.x.progress.first.CompareAndSwap(0, int64(time.Since(s.x.began)))
 	}
 
 	gap := s.current.noteToken(e)

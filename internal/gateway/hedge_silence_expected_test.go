@@ -97,15 +97,18 @@ func TestASilenceWithToolsEndsNoResponseAndAFrozenRunnerIsNoticed(t *testing.T) 
 		},
 		"a long second call": {
 			slices.Concat(ten, silentCall(0, "1"), silentCall(long, "1"), end),
-			slices.Concat(ten, silentCall(0, "1"), silentCall(long, "2"), end), 10, "11", long, 2,
+			slices.Concat(ten, silentCall(0, "1"), silentCall(long, "2"), end), 10, "11", long, 1,
+		},
+		"a long second call, which the other machine would not make": {
+			slices.Concat(silentCall(0, "1"), silentCall(long, "1"), end), slices.Concat(silentCall(0, "1"), ten, end), 0, "11", long, 1,
 		},
 		"frozen in a second call": {
 			slices.Concat(ten, silentCall(0, "1"), frozen), slices.Concat(ten, silentCall(0, "1"), silentCall(0, "2"), end),
-			10, "12", 30 * time.Second, 2,
+			10, "12", 10 * time.Minute, 2,
 		},
 		"frozen behind the last call": {
 			slices.Concat(ten, silentCall(0, "1"), frozen), slices.Concat(ten, silentCall(0, "1"), end),
-			10, "1", 16 * time.Minute, 7,
+			10, "1", 10 * time.Minute, 2,
 		},
 		"a long call after thinking, which the other machine does again": {
 			slices.Concat(thinks("a"), silentCall(long, "1"), end),

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"cmp"
-	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -23,10 +22,10 @@ type nodeWork struct {
 	generating     time.Duration
 }
 
-// add records an attempt that has ended, if its engine had begun to respond.
+// add records an attempt that has ended, if it has added anything to the response.
 func (w *work) add(a *attempt) {
-	hasResponded := a.firstToken > 0 || a.outcome.First > 0
-	if !hasResponded || a.resp.StatusCode != http.StatusOK {
+	hasWholeBody := !a.isStream && a.outcome.First > 0
+	if a.records == 0 && !hasWholeBody {
 		return
 	}
 
@@ -40,12 +39,17 @@ func (w *work) add(a *attempt) {
 	}
 
 	// The time between the first and the last token leaves out the wait for an engine that has gone silent.
-	switch n := &w.byNode[i]; {
-	case a.generated > 0:
+	n := &w.byNode[i]
+	n.generating += cmp.Or(a.outcome.Eval, a.lastToken-a.firstToken)
+
+	// An engine that has not finished has reported no count. A record of text has about one token, but that of a tool call has any number.
+	switch {
+	case a.generated >= max(a.records, 1):
 		n.output += a.generated
-		n.generating += cmp.Or(a.outcome.Eval, a.lastToken-a.firstToken)
-	case !a.isStream:
+	case hasWholeBody:
 		n.prompt += a.outcome.PromptTokens
+	case a.callRecords == 0:
+		n.output += a.records
 	}
 }
 

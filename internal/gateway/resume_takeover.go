@@ -100,8 +100,13 @@ func (r *resumer) readThroughSilence(next *continuation) (adds bool, err error) 
 	return adds, err
 }
 
-// mayBeginCall reports whether the response has stopped at a punctuation mark. Models seldom begin a tool call in the middle of a sentence.
+// mayBeginCall reports whether the response has a tool call, or has stopped at a punctuation mark. Models seldom begin their first call
+// in the middle of a sentence.
 func (r *resumer) mayBeginCall() bool {
+	if r.calls.hasWhole() {
+		return true
+	}
+
 	output := trimmed(r.text)
 	if len(output) == 0 {
 		output = trimmed(r.thinking)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
+	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -29,7 +30,7 @@ func (m *Models) freeCopies(ctx context.Context, req freeRequest) (whyKept strin
 	peercall.CatchUp(ctx, m.deps.State, req.Version)
 	for _, u := range m.idleFetches() {
 		if slices.Contains(req.Names, u.target().name) && m.callOff(u) == resumable {
-			whyKept = "a pull within a day resumes the download"
+			whyKept = "no online node has the model, so they are kept for a day, in which a pull resumes the download"
 		}
 	}
 	m.publish()
@@ -80,12 +81,13 @@ func (m *Models) discardFetch(ctx context.Context, u unfinishedFetch) error {
 	brought := slices.DeleteFunc(slices.Clone(model.Blobs), func(b manifest.Blob) bool {
 		return !slices.Contains(u.Brought, b.Digest) || needed[b.Digest] || m.isRepairing(b.Digest)
 	})
-	if err := m.discardFromEngine(ctx, brought); err != nil {
+	err := m.discardFromEngine(ctx, brought, needed)
+	if err != nil && err != errUnseenFolder {
 		return fmt.Errorf("%w; the node tries again later", err)
 	}
 
 	m.unfinished.updateIfSame(u, forgetFetch)
-	return m.discardEnginePartials(ctx, brought)
+	return err
 }
 
 // awaitUnsupplied waits briefly for the cancelled downloads of the blobs that are not needed. One that takes longer is left to sweep.
@@ -126,8 +128,11 @@ func (m *Models) passOnBlobs(from unfinishedFetch) {
 	}
 }
 
-// discardFromEngine has the engine delete those of the blobs that it has, and that none of its models uses.
-func (m *Models) discardFromEngine(ctx context.Context, blobs []manifest.Blob) error {
+var errUnseenFolder = errors.New("the node cannot read its Ollama's folder, so Ollama deletes them at its next start")
+
+// discardFromEngine has the engine delete those of the blobs that it has, and that none of its models uses. needed are the blobs of the
+// node's other fetches.
+func (m *Models) discardFromEngine(ctx context.Context, blobs []manifest.Blob, needed map[string]bool) error {
 	if len(blobs) == 0 {
 		return nil
 	}
@@ -141,9 +146,14 @@ func (m *Models) discardFromEngine(ctx context.Context, blobs []manifest.Blob) e
 	}
 
 	// A create or a pull may have found a blob in the folder, and relies on it before any model lists it.
-	if m.isEnginePulling() {
-		return errors.New("its Ollama is pulling a model that may need them")
+	if m.stock.Locked() {
+		return errUnseenFolder
 	}
+	const byEngineItself = "" // such a fetch has no digest yet
+	if m.isFetching(byEngineItself) || m.showsOwnersWork(needed) {
+		return errors.New("its Ollama may be pulling or creating a model that needs them")
+	}
+
 	list := manifest.Listing(present)
 	if _, err := m.stock.Learn(manifest.DigestOf(list), list); err != nil {
 		return err
@@ -153,22 +163,23 @@ func (m *Models) discardFromEngine(ctx context.Context, blobs []manifest.Blob) e
 	return err
 }
 
-// discardEnginePartials deletes the partial files that the engine has left of the blobs, as after a full disk. Ollama has no API for that.
-func (m *Models) discardEnginePartials(ctx context.Context, blobs []manifest.Blob) error {
+// ownersWorkLasts is how long after its last write a pull or a create may still be running. Ollama verifies all files before it lists a model.
+const ownersWorkLasts = time.Hour
+
+// showsOwnersWork reports whether the engine's folder has a recent file that belongs neither to a model nor to one of the node's fetches.
+// That is all that shows of a command which goes straight to Ollama.
+func (m *Models) showsOwnersWork(needed map[string]bool) bool {
+	// An Ollama without any model does not name its folder.
 	folder := m.readableFolder()
-	if folder == "" || m.isEnginePulling() {
-		return nil
+	if folder == "" {
+		return false
 	}
 
-	var digests []string
-	for _, b := range blobs {
-		digests = append(digests, b.Digest)
+	isBrought := func(digest string) bool {
+		return slices.ContainsFunc(m.unfinished.all(), func(u unfinishedFetch) bool { return slices.Contains(u.Brought, digest) })
 	}
-	if err := folder.RemoveIdlePartials(ctx, digests); err != nil {
-		return fmt.Errorf("its Ollama deletes them at its next start (%w)", err)
-	}
-	return nil
+	return slices.ContainsFunc(folder.Files(), func(f blob.File) bool {
+		isExplained := m.stock.Uses(f.Digest) || needed[f.Digest] || isBrought(f.Digest)
+		return (f.IsPartial || !isExplained) && time.Since(f.Modified) < ownersWorkLasts
+	})
 }
-
-// isEnginePulling reports whether the engine is pulling any model by itself.
-func (m *Models) isEnginePulling() bool { return m.isFetching("") }

@@ -5,6 +5,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 	"time"
 
@@ -15,6 +16,19 @@ import (
 func (n *member) engineFiles() []string {
 	files, _ := filepath.Glob(filepath.Join(n.folder, "blobs", "*"))
 	return files
+}
+
+// leavePartialFiles does what an Ollama does whose pull of the running copies fails halfway.
+func (n *member) leavePartialFiles() {
+	for _, t := range n.Transfers() {
+		model, _ := n.stock.Model(t.Digest)
+		for _, b := range model.Blobs {
+			file := filepath.Join(n.folder, "blobs", "sha256-"+b.Digest)
+			if _, err := os.Stat(file); err != nil {
+				_ = os.WriteFile(file+"-partial", []byte("half"), 0o644) // the folder may be missing
+			}
+		}
+	}
 }
 
 // withUploadedBlob runs a test while m is being copied from a to b, whose engine has the first of its two large files already.
@@ -36,10 +50,9 @@ func withUploadedBlob(t *testing.T, test func(t *testing.T, g *group, a, b *memb
 		}
 		until(t, "a copy", func() bool { return b.tidy() != nil })
 
-		// This is what an upload leaves, and what a pull leaves that has filled the disk.
+		// This is what an upload leaves.
 		blobs := filepath.Join(b.folder, "blobs", "sha256-")
 		must(t, os.WriteFile(blobs+manifest.DigestOf(projector), projector, 0o644))
-		must(t, os.WriteFile(blobs+manifest.DigestOf(some(12<<20, 5))+"-partial", projector, 0o644))
 		test(t, g, a, b, before)
 	})
 }
@@ -80,6 +93,51 @@ func TestACancelLeavesTheEnginesBlobsUntilACreateHasEnded(t *testing.T) {
 		release()
 		time.Sleep(3 * time.Minute)
 		b.checkFreed(before)
+	})
+}
+
+func TestACancelLeavesTheFilesOfAPullThatGoesStraightToOllama(t *testing.T) {
+	for name, file := range map[string]string{
+		"of the same weights":       manifest.DigestOf(some(12<<20, 5)) + "-partial",
+		"of another model":          manifest.DigestOf(some(10, 9)) + "-partial",
+		"that is verifying its own": manifest.DigestOf(some(10, 9)),
+	} {
+		t.Run(name, func(t *testing.T) {
+			withUploadedBlob(t, func(t *testing.T, _ *group, a, b *member, before []string) {
+				owners := filepath.Join(b.folder, "blobs", "sha256-"+file)
+				must(t, os.WriteFile(owners, some(10, 9), 0o644))
+				must(t, os.Chtimes(owners, time.Now(), time.Now()))
+				during := b.engineFiles()
+				a.checkCancel("", "Partial files stay on b for now: its Ollama may be pulling")
+				if got := b.engineFiles(); !slices.Equal(got, during) {
+					t.Errorf("got %q, want %q", got, during)
+				}
+
+				time.Sleep(ownersWorkLasts + 2*time.Minute)
+				b.checkFreed(slices.Sorted(slices.Values(append(before, owners))))
+			})
+		})
+	}
+}
+
+func TestACancelKeepsTheFilesOfAModelThatNoOnlineNodeHas(t *testing.T) {
+	withUploadedBlob(t, func(t *testing.T, _ *group, a, b *member, _ []string) {
+		a.stop()
+		time.Sleep(15 * time.Second)
+		b.checkCancel("", "no online node has the model, so they are kept for a day")
+		if b.tidy() == nil {
+			t.Error("got an empty spool, want what has arrived of the model")
+		}
+	})
+}
+
+func TestAFailedInstallRemovesThePartialFilesThatItHasMade(t *testing.T) {
+	withUploadedBlob(t, func(t *testing.T, _ *group, _, b *member, _ []string) {
+		b.readOnly.Store(true)
+		b.awaitFailure()
+		if files := b.engineFiles(); slices.ContainsFunc(files, func(f string) bool { return strings.HasSuffix(f, "-partial") }) {
+			t.Errorf("got %q, want no partial file", files)
+		}
 	})
 }
 

@@ -78,12 +78,14 @@ func (m *Models) installFromSpool(ctx context.Context, j *job, name manifest.Nam
 		return nil
 	}
 
+	untouched := slices.DeleteFunc(slices.Clone(j.missing), m.engineHasBegun)
 	for {
 		installErr := m.install.Install(ctx, name, j.digest, report)
 		if installErr == nil {
 			return nil
 		}
 		m.unlinkBlobs(ctx, j)
+		m.discardPartials(ctx, untouched)
 
 		redownloaded, supplyErr := m.supplier.AwaitRefetched(ctx, j.supplies)
 		if redownloaded {
@@ -94,6 +96,16 @@ func (m *Models) installFromSpool(ctx context.Context, j *job, name manifest.Nam
 			return supplyErr
 		}
 		return installErr
+	}
+}
+
+// discardPartials deletes what a failed install has left in the engine's folder, as on a full disk. Ollama has no API for that, and the
+// spool has the same bytes. The engine must have had nothing of the blobs before, or the files might be of its owner's download.
+func (m *Models) discardPartials(ctx context.Context, digests []string) {
+	if folder := m.readableFolder(); folder != "" {
+		if err := folder.RemoveIdlePartials(ctx, digests); err != nil {
+			m.deps.Log.Debug("partial files stay until Ollama's next start", "err", err)
+		}
 	}
 }
 

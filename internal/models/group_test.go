@@ -445,6 +445,7 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 // RoundTrip sends a request to the engine.
 func (n *member) RoundTrip(r *http.Request) (*http.Response, error) {
 	if n.readOnly.Load() && r.URL.Path == "/api/pull" {
+		n.leavePartialFiles()
 		body := strings.NewReader(`{"error":"open blobs: read-only file system"}`)
 		return &http.Response{StatusCode: http.StatusOK, Body: io.NopCloser(body)}, nil
 	}

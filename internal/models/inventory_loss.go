@@ -36,7 +36,9 @@ func (inv *inventory) nextLoss(held map[string]listedReplica, store uint64) Loss
 		_, isBack := held[key]
 		return isBack
 	})
-	isAccepted := len(held) > 0 && inv.Loss.isOld()
+
+	// In a folder that cannot be read, the loss may have been a deletion, so any new model ends it.
+	isAccepted := len(held) > 0 && (inv.Loss.isOld() || store == 0)
 	if len(missing) == 0 || isAccepted {
 		return Loss{}
 	}

@@ -101,6 +101,11 @@ func TestAnOwnerWhoDeletesAllModelsIsNotAlarmed(t *testing.T) {
 				if _, found := a.reportsLoss(); found != tc.want {
 					t.Errorf("got a loss: %v, want %v", found, tc.want)
 				}
+
+				a.reboot(func() { a.write("new", 1000, 9) })
+				if got, found := a.reportsLoss(); found {
+					t.Errorf("with a new model: got %+v, want no loss", got)
+				}
 			})
 		})
 	}

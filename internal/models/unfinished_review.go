@@ -5,6 +5,8 @@ import (
 	"errors"
 	"slices"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
 // This file keeps the records of unfinished fetches in step with the jobs and the placement. A copy that the placement no longer asks for
@@ -128,11 +130,13 @@ func (m *Models) review(u unfinishedFetch) {
 	m.publishSoon()
 }
 
-// callOff ends a fetch for good, and returns what becomes of its files. A copy can be made again from another node. A download from a
-// registry may have taken hours, so it is kept.
+// callOff ends a fetch for good, and returns what becomes of its files. They are deleted only if an online node has the model.
+// Otherwise they are a download that may have taken hours, or all that is left of somebody's own model.
 func (m *Models) callOff(u unfinishedFetch) fate {
+	isOffline := func(r cluster.Replica) bool { return r.Node.Condition == cluster.Dead }
+	online := slices.DeleteFunc(slices.Clone(m.deps.View().Replicas(u.target().name)), isOffline)
 	next := resumable
-	if m.isDownloaded(u.target().name, u.Digest) {
+	if hasVersion(online, u.Digest) {
 		next = abandoned
 	}
 	m.setFate(u, next)

@@ -37,7 +37,7 @@ func TestAKilledNodeIsOneIncidentUntilItIsBack(t *testing.T) {
 			if len(open) != 1 || open[0].ID != openIncidents(a)[0].ID {
 				t.Fatalf("a killed node is not one incident, and the same everywhere: %+v", open)
 			}
-			if i := open[0]; i.Class != cluster.NodeDead || i.Machines[0].ID != killed.ID() || !strings.Contains(i.Cause, "is still on") {
+			if i := open[0]; i.Class != cluster.NodeDead || i.Machines[0].ID != killed.ID() || !strings.Contains(i.Cause, "The machine is on") {
 				t.Errorf("a killed node is %+v", i)
 			}
 		}

@@ -86,6 +86,17 @@ func TestLargeHeadersAndAChatWithManyPhotosAreAccepted(t *testing.T) {
 	})
 }
 
+func TestABodyThatANodeCannotHoldGoesToAnother(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		entry, _ := startWithAFavourite(c, func(s *clustertest.Setup) { s.Config.Gateway.BodyBudgetBytes = 1 << 20 })
+		r := entry.Ask("POST", "/api/generate", `{"model":"m","prompt":"x","padding":"`+strings.Repeat("x", 40<<20)+`"}`)
+		servedBy(t, entry.Name, r)
+		if r.Took > 5*time.Second {
+			t.Errorf("the response took %v, want no wait for the node that has refused it", r.Took)
+		}
+	})
+}
+
 // countTruncatedBlobs makes the engine read uploads, and count those that break off. An Ollama would keep the others.
 func countTruncatedBlobs(count *atomic.Int64) clustertest.Option {
 	return func(s *clustertest.Setup) {

@@ -46,6 +46,7 @@ func TestTheHistoryGivesEachNodeItsOwnWorkAndNobodyTheWait(t *testing.T) {
 	t.Parallel()
 	for path, body := range map[string]string{
 		"/api/generate":   `{"model":"m","prompt":"x","options":{"num_predict":100}}`,
+		"/v1/messages":    `{"model":"m","messages":[{"role":"user","content":"x"}],"max_tokens":100,"stream":true}`,
 		"/v1/completions": `{"model":"m","prompt":"x","max_tokens":100,"stream":true}`,
 	} {
 		t.Run(path, func(t *testing.T) {
@@ -58,11 +59,14 @@ func TestTheHistoryGivesEachNodeItsOwnWorkAndNobodyTheWait(t *testing.T) {
 				if e := h.Entries[0]; !slices.Equal(e.Nodes(), []string{"b", "a"}) || e.GenerateMS < 1900 || e.GenerateMS > 2100 {
 					t.Errorf("got %+v, want the nodes b and a, which generate for 2 s in all", e)
 				}
+				if first := h.Entries[0].FirstTokenMS; first > 500 {
+					t.Errorf("got the first token after %d ms, want the time of the first node's", first)
+				}
 				var tokens int64
 				for _, p := range h.Points {
 					tokens += p.OutputTokens
 					if speed := 1000 * p.TimedTokens / max(p.GenerateMS, 1); speed < 47 || speed > 53 {
-						t.Errorf("%s is charted at %d tokens/s, want 50", p.Group, speed)
+						t.Errorf("%s is charted at %d tokens/s, want 50: %+v", p.Group, speed, h.Entries[0].Work)
 					}
 				}
 				if len(h.Points) != 2 || tokens != 100 {

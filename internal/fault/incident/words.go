@@ -145,7 +145,7 @@ var vocabulary = map[cluster.FaultClass]words{
 		severity: cluster.Warning,
 		what:     "{machine} has lost all its models at once",
 		cause:    "The disk with the models is not mounted, OLLAMA_MODELS has changed, or somebody has deleted them",
-		cluster:  "Requests are routed to other nodes that have the models, and their replicas are kept",
+		cluster:  "Their replicas on other nodes are kept",
 		advice:   "Check that disk and OLLAMA_MODELS on {machine}, and restart Ollama, unless the deletion was meant",
 	},
 	cluster.ReplicaMissing: {

@@ -28,6 +28,7 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/textproto"
+	"os"
 	"strconv"
 	"sync"
 	"time"
@@ -162,23 +163,21 @@ func (c *connection) roundTrip(r *http.Request) (*http.Response, error) {
 		return err
 	}
 
-	writeErr := c.write(r)
-	if r.Body != nil {
-		_ = r.Body.Close()
-	}
+	awaitWrite := c.beginWrite(r)
 
 	// Read the response even after a failed write, because a server may respond and close before it has read the whole request.
 	c.reader = readers.Get().(*bufio.Reader)
 	c.headerLimit = io.LimitedReader{R: c.Conn, N: maxHeader}
 	c.reader.Reset(&c.headerLimit)
 	if _, err := c.reader.Peek(1); err != nil {
-		if writeErr != nil {
+		if writeErr := awaitWrite(interrupt); writeErr != nil && !errors.Is(writeErr, os.ErrDeadlineExceeded) {
 			err = writeErr
 		}
 		return nil, fail(&noResponseError{fmt.Errorf("send request: %w", unexpectedEOF(err))})
 	}
 
 	resp, err := c.readResponse(r)
+	writeErr := awaitWrite(err != nil || resp.StatusCode >= http.StatusBadRequest)
 	if err != nil {
 		return nil, fail(fmt.Errorf("read response: %w", unexpectedEOF(err)))
 	}
@@ -192,6 +191,38 @@ func (c *connection) roundTrip(r *http.Request) (*http.Response, error) {
 		b.end(true)
 	}
 	return resp, nil
+}
+
+// maxInlineBody is the size of a body that any connection buffers, even if the server does not read it.
+const maxInlineBody = 64 << 10
+
+// interrupt tells the function from beginWrite that the server needs no more of the request.
+const interrupt = true
+
+// beginWrite sends a request, and returns a function that waits for the result. A large body is sent in the background, because a server
+// may refuse it without reading it.
+func (c *connection) beginWrite(r *http.Request) (await func(interrupt bool) error) {
+	write := func() error {
+		if r.Body != nil {
+			defer r.Body.Close()
+		}
+		return c.write(r)
+	}
+	if r.ContentLength <= maxInlineBody {
+		err := write()
+		return func(bool) error { return err }
+	}
+
+	written := make(chan error, 1)
+	go func() { written <- write() }()
+	return func(interrupt bool) error {
+		// Setting a deadline fails only on a closed connection, whose write has ended too.
+		if interrupt {
+			_ = c.Conn.SetWriteDeadline(time.Now())
+			defer c.Conn.SetWriteDeadline(time.Time{})
+		}
+		return <-written
+	}
 }
 
 // readResponse reads the header of the final response, and passes informational ones (1xx) to the request's httptrace.ClientTrace.

@@ -18,7 +18,7 @@ import { who } from './overview.js';
  *   queue_ms: number, total_ms: number, first_token_ms: number, load_ms?: number, prompt_ms?: number, generate_ms?: number,
  *   prompt_tokens?: number, output_tokens?: number, context?: number, loads?: number, timed_by?: string, entry_node?: string,
  *   engine?: string, why?: string, failed_node?: string, resumes?: number, wake_ms?: number, cpu_percent?: number,
- *   work?: {node: string, output_tokens?: number}[], saved_tokens?: number, gains?: {failovers: number, saved_tokens?: number}}} Entry
+ *   work?: {node: string, generate_ms?: number}[], saved_tokens?: number, gains?: {failovers: number, saved_tokens?: number}}} Entry
  */
 
 /**

@@ -78,7 +78,7 @@ function generationPhase(r, time) {
   if (r.result === 'running') {
     text = `It has been generating for ${brief(time)}.`;
   } else if (r.work) {
-    text = `Generating took ${brief(time)}: ${r.work.map(part => `about ${tokens(part.output_tokens || 0)} on ${part.node}`).join(', ')}.`;
+    text = `Generating took ${brief(time)}: ${r.work.map(part => `${brief(part.generate_ms || 0)} on ${part.node}`).join(', ')}.`;
   } else if (count > 1 && !r.resumes) {
     const about = r.timed_by ? '' : 'about ';
     text = `Generating ${about}${tokens(count)} took ${brief(time)}, at ${about}${num(1000 * count / time)} tokens/s.`;

@@ -106,7 +106,7 @@ type offerer struct {
 	*planner
 	request OfferRequest
 
-	coming map[blobOnNode]bool // the weights of the copies so far
+	coming map[blobOnNode]bool // the weights and the manifests of the copies so far
 }
 
 type blobOnNode struct {
@@ -246,8 +246,11 @@ func (o *offerer) copyTo(to *cluster.Node, source cluster.Replica) Copy {
 	model := source.Model
 	size := o.missingBytes(to, model.Digest)
 
-	// Models that were created from one base share its weights, which are copied once.
-	if o.coming[blobOnNode{to.ID, model.Blob}] && bytesHeld(to, model.Blob) == 0 {
+	// Two names of one model share all files. Models that were created from one base share its weights, which are copied once.
+	switch {
+	case o.coming[blobOnNode{to.ID, model.Digest}]:
+		size = 0
+	case o.coming[blobOnNode{to.ID, model.Blob}] && bytesHeld(to, model.Blob) == 0:
 		size = max(size-bytesHeld(source.Node, model.Blob), 0)
 	}
 	return Copy{Model: model, From: source.Node, To: to, Size: size}
@@ -256,6 +259,7 @@ func (o *offerer) copyTo(to *cluster.Node, source cluster.Replica) Copy {
 // count takes the disk space of a copy, for the checks of the node's share and of its disk reserve.
 func (o *offerer) count(c Copy) {
 	o.coming[blobOnNode{c.To.ID, c.Model.Blob}] = true
+	o.coming[blobOnNode{c.To.ID, c.Model.Digest}] = true
 
 	// The planner has counted a running fetch already.
 	if !o.busy(target{c.To.ID, cluster.CanonicalModel(c.Model.Name)}) {

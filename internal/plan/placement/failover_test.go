@@ -62,6 +62,7 @@ func TestWhatAnOfferOfFailoverHas(t *testing.T) {
 		"an earlier offer":            {want(2, also("b")), nodes{a(z, usedZ), node("b", disk(20*gb))}, "not z:latest " + overQuarter},
 		"shared weights":              {unplaced, nodes{a(z, sharedWeights), node("b", disk(20*gb))}, "m:latest a>b 4 GB, z:latest a>b 1 GB"},
 		"shared weights, two targets": {unplaced, nodes{a(z, sharedWeights), node("b"), node("c")}, " 4 GB, z:latest a>b 1 GB with m:latest"},
+		"two names":                   {unplaced, nodes{a(named("z:latest", right, 4*gb)), node("b")}, "m:latest a>b 4 GB, z:latest a>b 0 GB"},
 		"another disk has room":       {unplaced, nodes{a(), node("b", disk(12*gb)), node("c", disk(16*gb))}, "m:latest a>c 4 GB"},
 		"a full disk":                 {unplaced, nodes{a(), node("b", disk(1000))}, "not m:latest (b: needs 10"},
 		"an unknown disk":             {unplaced, nodes{a(), node("b", disk(0))}, "not m:latest (b: reports no free disk space)"},
