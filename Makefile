@@ -155,7 +155,7 @@ debian:                       ## a small Debian that systemd can start, Promethe
 
 clients:                      ## npm's clients of Ollama, OpenAI and Anthropic in .cache/clients
 	@if bash -c '. tools/parts.sh && has_node'; then $(MAKE) --silent .cache/clients/stamp; \
-	  else echo 'clients: their tests will be skipped: install Node.js 20 or later with npm'; fi
+	  else echo 'clients: their tests will be skipped: install Node.js 26 or later with npm'; fi
 
 # In a folder of another name until it is whole.
 .cache/clients/stamp: e2e/clients/package.json e2e/clients/package-lock.json e2e/clients/.npmrc

@@ -1,6 +1,6 @@
 module github.com/ollamamax/ollamamax/bench
 
-go 1.26.0
+go 1.27.0
 
 require github.com/tsenart/vegeta/v12 v12.13.0
 

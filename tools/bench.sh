@@ -61,8 +61,8 @@ fetch_proxy() {
 }
 
 install_herd() {
-	python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 11))' 2>/dev/null ||
-		fail "ollama-herd needs Python 3.11 or later with venv: install it (Debian and Ubuntu: python3-venv)"
+	python3 -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 15))' 2>/dev/null ||
+		fail "ollama-herd needs Python 3.15 or later with venv: install it"
 	python3 -m venv --clear "$into/herd"
 	"$into/herd/bin/python" -m pip install --quiet --no-deps --no-compile --only-binary :all: -r bench/ollama-herd.txt ||
 		fail "ollama-herd was not installed (above)"

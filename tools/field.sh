@@ -8,9 +8,9 @@
 #
 # Each lock file e2e/field/packages/NAME.txt becomes a Python environment .cache/field/NAME, and e2e/field/agents becomes
 # .cache/field/agents. The tests run with an empty environment, in a network that has only loopback.
-# The script needs Linux, Python 3.11 or 3.12, Node 20, and a network only the first time. It does not need root.
-# Home Assistant also needs a C++ compiler, and micromamba for its own Python. Without them, its test is skipped.
-# So is that of LangChain4j without Maven and a JDK of version 17 or later. Its libraries become .cache/field/langchain4j.
+# The script needs Linux, Python 3.15, Node.js 26, and a network only the first time. It does not need root.
+# Open WebUI and Home Assistant get their own Pythons from micromamba. Home Assistant also needs a C++ compiler, or its test is skipped.
+# So is that of LangChain4j without Maven and a JDK of version 25 or later. Its libraries become .cache/field/langchain4j.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -20,8 +20,9 @@ target=field into=$PWD/.cache/field
 packages=e2e/field/packages
 agents=e2e/field/agents
 langchain4j=e2e/field/langchain4j/pom.xml
-uv_version=0.13.15
+uv_version=0.14.1
 python=${PYTHON:-python3}
+webui_python=3.12 # the newest that Open WebUI supports, from conda-forge
 home_python=3.14.8 # Home Assistant's, from conda-forge
 home_sources=pymicro-vad,pyric,pyspeex-noise,pyturbojpeg # Home Assistant's packages that have no wheels
 with_kubernetes=${WITH_KUBERNETES:-../shared/tools/with-kubernetes}
@@ -30,9 +31,10 @@ with_kubernetes=${WITH_KUBERNETES:-../shared/tools/with-kubernetes}
 isolate=(unshare --map-root-user --net --pid --fork --kill-child --mount-proc sh -c 'ip link set lo up && "$@"; exit' sh)
 
 main() {
-	"$python" -c 'import sys, ensurepip; sys.exit(sys.version_info[:2] not in [(3, 11), (3, 12)])' 2>/dev/null ||
-		fail "Open WebUI needs Python 3.11 or 3.12 with venv (Debian: python3-venv): install one, and name it with PYTHON=python3.12"
-	command -v npm >/dev/null || fail "the coding agents need Node 20 or later with npm on the PATH"
+	"$python" -c 'import sys, ensurepip; sys.exit(sys.version_info < (3, 15))' 2>/dev/null ||
+		fail "the clients need Python 3.15 or later with venv: install it, and name it with PYTHON=python3.15"
+	has_node || fail "the coding agents need Node.js 26 or later with npm on the PATH"
+	command -v micromamba >/dev/null || fail "Open WebUI needs micromamba on the PATH, for its own Python"
 	if [[ ${1-} == --lock ]]; then
 		lock
 		return
@@ -65,19 +67,20 @@ install_all() {
 	part uv install_uv uv/bin/uv "$uv_version"
 	for source in "$packages"/*.in; do
 		name=$(basename "$source" .in)
-		[[ $name != homeassistant ]] || continue
+		[[ $name != homeassistant && $name != webui ]] || continue
 		part "$name" install_packages "$name/bin/python" "$("$python" --version && echo "$into" && cat "$packages/$name.txt")"
 	done
-	if command -v micromamba >/dev/null && command -v c++ >/dev/null; then
+	part webui install_webui webui/bin/open-webui "$webui_python $into $(cat "$packages/webui.txt")"
+	if command -v c++ >/dev/null; then
 		part homeassistant install_home_assistant homeassistant/bin/hass "$home_python $home_sources $into $(cat "$packages/homeassistant.txt")"
 	else
-		say "Home Assistant needs micromamba and a C++ compiler on the PATH: its test will be skipped"
+		say "Home Assistant needs a C++ compiler on the PATH: its test will be skipped"
 	fi
 	part agents install_agents agents/node_modules/.bin/codex "$(cat "$agents/package-lock.json")"
 	if has_jdk && command -v mvn >/dev/null; then
 		part langchain4j install_langchain4j langchain4j "$(cat "$langchain4j")"
 	else
-		say "LangChain4j needs a JDK of version 17 or later and Maven on the PATH (Debian: default-jdk-headless and maven): its test will be skipped"
+		say "LangChain4j needs a JDK of version 25 or later and Maven on the PATH: its test will be skipped"
 	fi
 }
 
@@ -96,17 +99,21 @@ install_packages() {
 	version=$(paste -sd ' ' "$packages/$name.in")
 }
 
-# install_home_assistant is install_packages with a newer Python. Only the packages in $home_sources run code while they are installed.
-install_home_assistant() {
-	local environment=$into/homeassistant lock=$packages/homeassistant.txt
-	say "installing Python $home_python and $lock"
+install_webui() { install_with_own_python webui "$webui_python"; }
+
+# Only the packages in $home_sources run code while they are installed.
+install_home_assistant() { install_with_own_python homeassistant "$home_python" --no-binary "$home_sources"; }
+
+# install_with_own_python NAME PYTHON [FLAG...] is install_packages with that version of Python. The flags go to uv.
+install_with_own_python() {
+	local environment=$into/$1 lock=$packages/$1.txt
+	say "installing Python $2 and $lock"
 	rm -rf "$environment"
 	micromamba create --quiet --yes --root-prefix "$work/mamba" --prefix "$environment" --override-channels --channel conda-forge \
-		"python=$home_python" || fail "Python $home_python was not installed (above)"
+		"python=$2" || fail "Python $2 was not installed (above)"
 
-	uv pip install --python "$environment/bin/python" --no-deps --only-binary :all: --no-binary "$home_sources" -r "$lock" ||
-		fail "Home Assistant was not installed (above)"
-	version="$(grep ^homeassistant= "$lock") on Python $home_python"
+	uv pip install --python "$environment/bin/python" --no-deps --only-binary :all: "${@:3}" -r "$lock" || fail "$1 was not installed (above)"
+	version="$(head -n 1 "$packages/$1.in") on Python $2"
 }
 
 # install_agents installs exactly the packages of npm's lock file. Its .npmrc keeps them from running code while they are installed.
@@ -120,7 +127,7 @@ install_agents() {
 }
 
 has_jdk() {
-	[[ $(java --list-modules 2>/dev/null) =~ jdk\.compiler@([0-9]+) ]] && ((BASH_REMATCH[1] >= 17))
+	[[ $(java --list-modules 2>/dev/null) =~ jdk\.compiler@([0-9]+) ]] && ((BASH_REMATCH[1] >= 25))
 }
 
 # install_langchain4j copies the libraries that the POM names. Maven takes the exact versions of their own POMs, so it needs no lock file.
@@ -139,8 +146,8 @@ lock() {
 	begin_parts
 	part uv install_uv uv/bin/uv "$uv_version"
 	for source in "$packages"/*.in; do
-		unused=() oldest=3.11
-		[[ $source != */webui.in ]] || unused=(--excludes "$packages/unused.txt")
+		unused=() oldest=3.15
+		[[ $source != */webui.in ]] || unused=(--excludes "$packages/unused.txt") oldest=$webui_python
 		[[ $source != */homeassistant.in ]] || oldest=$home_python
 		uv pip compile "$source" "${unused[@]}" --python-version "$oldest" --no-header --no-annotate -o "${source%.in}.txt"
 	done

@@ -21,13 +21,13 @@ missing() {
 }
 
 has_node() {
-	command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) < 20 ? 1 : 0)'
+	command -v npm >/dev/null && node -e 'process.exit(parseInt(process.versions.node) < 26 ? 1 : 0)'
 }
 
 # needs_node CHECK ends the script if this machine has no Node.js for the check.
 needs_node() {
 	has_node && return
-	missing "$1" "Node.js" "install version 20 or later, with npm"
+	missing "$1" "Node.js" "install version 26 or later, with npm"
 	exit
 }
 

@@ -8,7 +8,7 @@ cd "$(dirname "${BASH_SOURCE[0]}")/.."
 target=lint into=$PWD/.cache/ruff
 . tools/parts.sh
 
-ruff_version=0.17.8
+ruff_version=0.17.9
 
 main() {
 	local ruff=$into/venv/bin/ruff others

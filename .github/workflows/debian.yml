@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 90
     container:
-      image: golang:1.26-trixie
+      image: golang:1.27-trixie
       options: --privileged --init
     steps:
       - run: apt-get update && apt-get install -y --no-install-recommends iproute2 python3-venv shellcheck zstd
@@ -24,7 +24,7 @@ jobs:
           fetch-depth: 0 # the upgrade tests build earlier releases
       - run: git config --system --add safe.directory "$GITHUB_WORKSPACE"
       - uses: actions/setup-node@v6
-        with: {node-version: 22}
+        with: {node-version: 26}
       - uses: actions/cache@v4
         with:
           path: |

@@ -22,7 +22,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true, cache: false}
+        with: {go-version: "1.27", check-latest: true, cache: false}
       - run: make package lint-windows reproducible
       - uses: actions/upload-artifact@v6
         with: {name: dist, path: dist, if-no-files-found: error, retention-days: 7}

@@ -26,7 +26,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true, cache: false}
+        with: {go-version: "1.27", check-latest: true, cache: false}
       - run: make govulncheck
 
   # The short tests of `make test`, on real Windows and macOS.
@@ -47,7 +47,7 @@ jobs:
       - uses: actions/checkout@v5
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
-        with: {go-version: "1.26", check-latest: true}
+        with: {go-version: "1.27", check-latest: true}
       # Some tests need a second loopback address, and CI may not skip them.
       - if: runner.os == 'macOS'
         run: sudo ifconfig lo0 alias 127.0.0.2 up

@@ -9,7 +9,6 @@ import re
 import time
 import traceback
 from collections.abc import Callable
-from typing import TypeVar
 
 from pydantic import BaseModel
 
@@ -29,8 +28,6 @@ WEATHER_QUESTION = [{"role": "user", "content": "What is the weather in Paris?"}
 # These fields differ between two runs at the same Ollama. Only their type is compared.
 VARYING = {"id", "item_id", "call_id", "created", "created_at", "completed_at", "modified_at", "expires_at", "timings", "modelfile"}
 VARYING.add("original_response_id")  # LiteLLM's copy of an id
-
-Way = TypeVar("Way")
 
 
 class City(BaseModel):
@@ -52,7 +49,7 @@ def ollama_check(function: Callable[[], object]) -> None:
         check(function)
 
 
-def each(ways: dict[str, Way], use: Callable[[Way], object]) -> dict[str, object]:
+def each[Way](ways: dict[str, Way], use: Callable[[Way], object]) -> dict[str, object]:
     """Do the same in several ways, such as with each provider of a library. An error names all ways that failed."""
     outcomes, errors = {}, []
     for name, way in ways.items():

@@ -179,7 +179,7 @@ func (f *Finder) Run(ctx context.Context) error {
 	if f.config.DHT {
 		// The DHT serves requests as soon as it is open. The lock makes them wait until f.dht is set.
 		f.mu.Lock()
-		table, err := f.openDHT(ctx)
+		table, err := f.openDHT()
 		f.dht = table
 		f.mu.Unlock()
 		if err != nil {

@@ -37,8 +37,8 @@ const (
 	maxAddrBytes   = 512             // bytes of an address
 )
 
-func (f *Finder) openDHT(ctx context.Context) (*dht.IpfsDHT, error) {
-	return dht.New(ctx, dhtHost{f.host.nat.gated()},
+func (f *Finder) openDHT() (*dht.IpfsDHT, error) {
+	return dht.New(dhtHost{f.host.nat.gated()},
 		dht.ProtocolPrefix(dhtPrefix),
 		dht.Mode(dht.ModeServer),
 		dht.BucketSize(dhtBucket),

@@ -2,6 +2,7 @@
 
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace
+from typing import Self
 
 # ggml's number for each type, and the bytes of 256 weights.
 F32, F16, BF16, Q8_0, Q4_K, Q6_K, MXFP4 = (0, 1024), (1, 512), (30, 512), (8, 272), (12, 144), (14, 210), (39, 136)
@@ -19,7 +20,7 @@ class File:
     vocabulary: int = 0  # a projector has no tokenizer
     tokenizer: dict = field(default_factory=dict)  # replaces or adds keys of the usual tokenizer
 
-    def with_small_vocabulary(self) -> "File":
+    def with_small_vocabulary(self) -> Self:
         tensors = [tuple(SMALL_VOCABULARY if part == self.vocabulary else part for part in tensor) for tensor in self.tensors]
         return replace(self, tensors=tensors, vocabulary=min(self.vocabulary, SMALL_VOCABULARY))
 

@@ -59,7 +59,7 @@ func Clients(t testing.TB) string {
 	t.Helper()
 	dir := os.Getenv("OLLAMAMAX_CLIENTS")
 	if _, err := os.Stat(dir); err != nil {
-		Missing(t, "the npm clients", "install Node.js 20 or later with npm, and run `make test-all`")
+		Missing(t, "the npm clients", "install Node.js 26 or later with npm, and run `make test-all`")
 	}
 	return dir
 }
