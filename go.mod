@@ -15,6 +15,7 @@ require (
 	github.com/google/jsonschema-go v0.4.4
 	github.com/hashicorp/go-hclog v1.6.3
 	github.com/hashicorp/raft v1.8.0
+	// v2.3.1 imports a package that the go-metrics of raft 1.8 no longer has.
 	github.com/hashicorp/raft-boltdb/v2 v2.3.0
 	github.com/huin/goupnp v1.3.1
 	github.com/jackpal/go-nat-pmp v1.1.1
@@ -31,7 +32,8 @@ require (
 	github.com/multiformats/go-multiaddr v0.16.1
 	github.com/multiformats/go-multiaddr-dns v0.6.0
 	github.com/multiformats/go-multistream v0.6.1
-	github.com/ollama/ollama v0.40.26
+	// This converts /v1 requests for Ollama 0.33 and later. From 0.40.14 on it would change their default sampling and truncation.
+	github.com/ollama/ollama v0.40.4
 	github.com/pion/stun/v3 v3.1.7
 	github.com/prometheus/client_golang v1.25.0
 	github.com/quic-go/quic-go v0.67.0

@@ -256,6 +256,9 @@ type memoryConn struct {
 	closed        bool
 }
 
+// RemoteAddr is only for the muxer's log.
+func (*memoryConn) RemoteAddr() net.Addr { return nil }
+
 func (c *memoryConn) Read(b []byte) (int, error) {
 	m := c.local.memory
 	m.mu.Lock()

@@ -20,6 +20,7 @@ func (r *reader) messageEvent(event gjson.Result) {
 		r.constant(event.Get("message"), "id")
 		r.constant(event.Get("message"), "model")
 		r.prompt = int(event.Get("message.usage.input_tokens").Int())
+		r.firstFigure = r.prompt
 	case "content_block_start":
 		r.require(r.block == "" && r.reason == "", "%s is out of place", event.Raw)
 		r.block = event.Get("content_block.type").Str

@@ -16,6 +16,7 @@ type response struct {
 	vectors        []string // each as JSON
 	reason         string   // why the response ended, in the words of its format
 	prompt, output int      // tokens
+	firstFigure    int      // the length of the prompt with which a stream on /v1/messages began
 
 	ended   bool   // it has had its last record
 	failure string // the error that ended it

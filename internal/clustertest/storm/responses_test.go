@@ -266,10 +266,9 @@ func (s *storm) compare(x *exchange, got, want response) error {
 }
 
 // leavesCountsOut tells whether a response has no token counts, and may lack them because it has met a fault or a pause. On /v1/messages,
-// the client then keeps the figure with which an engine began its stream.
+// the client then keeps the figure with which its stream began.
 func (s *storm) leavesCountsOut(x *exchange, got response) bool {
-	isFirstFigure := func(v *visit) bool { return v.estimate == got.prompt }
-	hasNoCounts := got.output == 0 && (got.prompt == 0 || slices.ContainsFunc(x.visits, isFirstFigure))
+	hasNoCounts := got.output == 0 && (got.prompt == 0 || got.prompt == got.firstFigure)
 	return x.texts == 0 && hasNoCounts && (s.disturbed(x) || s.wasPaused(x))
 }
 

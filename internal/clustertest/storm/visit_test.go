@@ -9,8 +9,6 @@ import (
 	"regexp"
 	"strings"
 	"time"
-
-	"github.com/tidwall/gjson"
 )
 
 // visit is a request that an engine got on behalf of a client's request.
@@ -20,8 +18,7 @@ type visit struct {
 	body   string
 	status int
 
-	estimate int             // of the prompt's tokens, with which a stream on /v1/messages began
-	calls    map[string]bool // the ids of the tool calls that the engine has sent
+	calls map[string]bool // the ids of the tool calls that the engine has sent
 
 	began, wrote, ended time.Time // zero before it has happened
 }
@@ -70,9 +67,6 @@ func (w *watchedWriter) WriteHeader(status int) {
 func (w *watchedWriter) Write(b []byte) (int, error) {
 	w.note(http.StatusOK)
 	w.storm.mu.Lock()
-	if w.visit.path == messagesRoute && bytes.Contains(b, []byte(`"message_start"`)) {
-		w.visit.estimate = int(gjson.GetBytes(b, "message.usage.input_tokens").Int())
-	}
 	for _, id := range callID.FindAll(b, -1) {
 		w.visit.calls[string(id)] = true
 	}
