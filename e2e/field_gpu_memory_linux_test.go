@@ -201,8 +201,10 @@ type drawnLoad struct {
 // verdict is easy beyond that.
 func drawLoad(seed int) drawnLoad {
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
-	d := drawnLoad{seed: seed, way: []string{byNumCtx, byLongPrompt, pastTheNode}[seed%3]}
-	d.pages = seed%2 == 0
+	d := drawnLoad{
+		seed: seed, way: []string{byNumCtx, byLongPrompt, pastTheNode}[seed%3],
+		pages: seed%2 == 0,
+	}
 	shouldFit := seed%4 < 2
 	shape := gpuShapes[r.IntN(len(gpuShapes))]
 	d.shape = shape.name

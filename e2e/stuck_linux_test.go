@@ -122,7 +122,7 @@ func startWatchedOllama(t *testing.T) *watchedOllama {
 	dir := t.TempDir()
 	addr := freeAddr(t)
 	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1"}
-	o := &watchedOllama{slowDisk: slowDisk{url: "http://" + addr, marker: marker}, ollama: start(t, env, command, "serve")}
+	o := &watchedOllama{url: "http://" + addr, marker: marker, ollama: start(t, env, command, "serve")}
 	eventually(t, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
 	for _, model := range []string{"noise", "sentence"} {
 		create(t, o.url, model, filepath.Join(engineDir(t), model+".gguf"))

@@ -167,14 +167,13 @@ func (f *encodedFinder) findInLiteral(literal *ast.CompositeLit) {
 	s, isStruct := whole.Underlying().(*types.Struct)
 	for i, value := range literal.Elts {
 		target := elementOf(whole)
-		if isStruct {
-			target = s.Field(i).Type()
-		}
 		if pair, ok := value.(*ast.KeyValueExpr); ok {
 			value = pair.Value
 			if isStruct {
 				target = f.info.TypeOf(pair.Key)
 			}
+		} else if isStruct {
+			target = s.Field(i).Type()
 		}
 		f.assign(target, f.info.TypeOf(value))
 	}

@@ -57,11 +57,13 @@ func (c sessionClaims) session() cluster.Session {
 // together with that secret. A cookie alone would not be safe, because browsers send it to all ports of a machine. The web UI keeps the
 // secret in the browser's storage, which only pages of the same port can read.
 func (s *Sessions) Issue(c cluster.Caller, clusterID, pageSecret string, now time.Time) (text string, expires time.Time, err error) {
-	claims := sessionClaims{SessionID: c.Session.ID, Began: c.Session.Began}
-	claims.RegisteredClaims = jwt.RegisteredClaims{
-		Issuer:   string(s.Self),
-		Audience: jwt.ClaimStrings{sessionAudience(clusterID, pageSecret)},
-		Subject:  c.Key,
+	claims := sessionClaims{
+		SessionID: c.Session.ID, Began: c.Session.Began,
+		RegisteredClaims: jwt.RegisteredClaims{
+			Issuer:   string(s.Self),
+			Audience: jwt.ClaimStrings{sessionAudience(clusterID, pageSecret)},
+			Subject:  c.Key,
+		},
 	}
 
 	ttl := sessionTTL

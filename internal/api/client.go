@@ -183,8 +183,7 @@ func (c *Client) connectionError(host string, err error) error {
 	// The outer error only repeats the method and the URL.
 	cause := errors.Unwrap(err)
 
-	var certificateErr *tls.CertificateVerificationError
-	if errors.As(err, &certificateErr) {
+	if _, ok := errors.AsType[*tls.CertificateVerificationError](err); ok {
 		return fmt.Errorf("this machine does not trust the certificate of %s: "+
 			"copy tls.crt from the data directory there, and set SSL_CERT_FILE to it (%w)", c.base, cause)
 	}

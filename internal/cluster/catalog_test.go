@@ -9,8 +9,8 @@ func TestTheNextViewKeepsTheCatalogOnlyForTheSameNames(t *testing.T) {
 	nodes := func(size int64, stored, loaded string) []*Node {
 		models := []Model{{Name: "m", Size: size}, {Name: stored}}
 		return []*Node{
-			{ID: "a", EngineState: EngineState{Models: models[:1], Loaded: []Loaded{{Name: stored}}}},
-			{ID: "b", EngineState: EngineState{Models: models, Loaded: []Loaded{{Name: loaded}}}},
+			{ID: "a", Models: models[:1], Loaded: []Loaded{{Name: stored}}},
+			{ID: "b", Models: models, Loaded: []Loaded{{Name: loaded}}},
 		}
 	}
 	first := NewView("a", time.Time{}, nodes(1, "x", "M:latest"))

@@ -187,7 +187,7 @@ func TestAUsersLocalModelGoesBeforeTheAgreedOne(t *testing.T) {
 		"a person's own":             {"new", Alive, true, "old"},
 	} {
 		node := func(id NodeID, condition Condition, digest string) *Node {
-			return &Node{ID: id, Name: string(id), Condition: condition, EngineState: EngineState{Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, Models: []Model{{Name: "M", Digest: digest}}}}
+			return &Node{ID: id, Name: string(id), Condition: condition, Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}, Models: []Model{{Name: "M", Digest: digest}}}
 		}
 		self := node("a", Alive, "old")
 		self.Models[0].Placed = !tc.own

@@ -38,10 +38,8 @@ func TestOneModelIsChosenForANameOnARoute(t *testing.T) {
 	node := func(id NodeID, kind EngineKind, routes []string, model, digest string) *Node {
 		return &Node{
 			ID: id, Name: string(id), Condition: Alive, State: Active,
-			EngineState: EngineState{
-				Engine: &Engine{Kind: kind, Abilities: abilitiesOf(kind), Condition: EngineReady, Routes: routes},
-				Models: []Model{{Name: model, Digest: digest}},
-			},
+			Engine: &Engine{Kind: kind, Abilities: abilitiesOf(kind), Condition: EngineReady, Routes: routes},
+			Models: []Model{{Name: model, Digest: digest}},
 		}
 	}
 	nodes := func() []*Node {
@@ -82,13 +80,14 @@ func TestACopyOfTheWeightsIsAReplica(t *testing.T) {
 	nodes := func(ollama Condition) []*Node {
 		llama := &Engine{Kind: LlamaServer, Condition: EngineReady, Routes: []string{path}, Folder: true}
 		return []*Node{
-			{ID: "a", Name: "a", Condition: ollama, EngineState: EngineState{
+			{
+				ID: "a", Name: "a", Condition: ollama,
 				Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Condition: EngineReady},
 				Models: []Model{{Name: "m:latest", Digest: "1"}},
-			}},
-			{ID: "b", Name: "b", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m:latest", Weights: "1", Called: "m_latest"}}}},
-			{ID: "c", Name: "c", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m:latest", Weights: "2", Called: "m_latest"}}}},
-			{ID: "d", Name: "d", Condition: Alive, EngineState: EngineState{Engine: llama, Models: []Model{{Name: "m"}}}},
+			},
+			{ID: "b", Name: "b", Condition: Alive, Engine: llama, Models: []Model{{Name: "m:latest", Weights: "1", Called: "m_latest"}}},
+			{ID: "c", Name: "c", Condition: Alive, Engine: llama, Models: []Model{{Name: "m:latest", Weights: "2", Called: "m_latest"}}},
+			{ID: "d", Name: "d", Condition: Alive, Engine: llama, Models: []Model{{Name: "m"}}},
 		}
 	}
 	v := NewView("a", time.Time{}, nodes(Alive))

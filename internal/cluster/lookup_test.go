@@ -29,9 +29,9 @@ func TestTwoNamesAreEqualIfOllamaSaysSo(t *testing.T) {
 
 func TestLookupKnowsSuffixesAndDigests(t *testing.T) {
 	one, two := strings.Repeat("a", 64), strings.Repeat("a", 13)+strings.Repeat("b", 51)
-	v := NewView("a", time.Time{}, []*Node{{ID: "a", EngineState: EngineState{Engine: &Engine{}, Models: []Model{
+	v := NewView("a", time.Time{}, []*Node{{ID: "a", Engine: &Engine{}, Models: []Model{
 		{Name: "m:latest", Digest: one}, {Name: "m:8b", Digest: two}, {Name: "big:120b-cloud"}, {Name: "big:cloud"}, {Name: "x:local"},
-	}}}})
+	}}})
 	for _, tc := range []struct{ name, key, digest string }{
 		{"M", "m:latest", ""},
 		{"m:local", "m:latest", ""},

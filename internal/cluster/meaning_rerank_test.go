@@ -9,15 +9,17 @@ import (
 func TestAnEngineThatReranksItselfKeepsItsRequests(t *testing.T) {
 	const route = "/v1/rerank"
 	routes := []string{route}
-	ollama := &Node{ID: "a", Name: "a", Condition: Alive, EngineState: EngineState{
+	ollama := &Node{
+		ID: "a", Name: "a", Condition: Alive,
 		Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Emulated: routes},
 		Models: []Model{{Name: "m:latest", Digest: "1", Reranker: "copy"}, {Name: "other:latest", Digest: "2", Reranker: "copy"}},
-	}}
+	}
 
 	for name, held := range map[string]Model{"the same weights": {Name: "m:latest", Weights: "1"}, "unknown weights": {Name: "m:latest"}} {
-		llama := &Node{ID: "b", Name: "b", Condition: Alive, EngineState: EngineState{
+		llama := &Node{
+			ID: "b", Name: "b", Condition: Alive,
 			Engine: &Engine{Kind: LlamaServer, Routes: routes}, Models: []Model{held},
-		}}
+		}
 		v := NewView("a", time.Time{}, []*Node{ollama, llama})
 
 		r := &Request{Model: "m", Path: route, Accepts: ExactModel}

@@ -8,9 +8,10 @@ import (
 
 func TestBothVersionsServeDuringAnUpdate(t *testing.T) {
 	holder := func(id NodeID, digest string, placed bool, fetches ...Fetch) *Node {
-		return &Node{ID: id, Name: string(id), Condition: Alive, State: Active, Fetches: fetches, EngineState: EngineState{
+		return &Node{
+			ID: id, Name: string(id), Condition: Alive, State: Active, Fetches: fetches,
 			Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Condition: EngineReady}, Models: []Model{{Name: "m:latest", Digest: digest, Placed: placed}},
-		}}
+		}
 	}
 	update := Fetch{Name: "http://m", Digest: "new"}
 	for name, c := range map[string]struct {

@@ -31,8 +31,8 @@ func TestCloudModelsAreKnownByTheirTag(t *testing.T) {
 
 func TestReplicasAreFoundByAnySpelling(t *testing.T) {
 	v := NewView("b", time.Time{}, []*Node{
-		{ID: "b", Name: "beta", EngineState: EngineState{Models: []Model{{Name: "M:latest"}, {Name: "m"}}}},
-		{ID: "a", Name: "alpha", EngineState: EngineState{Models: []Model{{Name: "m:latest"}, {Name: "other"}}}},
+		{ID: "b", Name: "beta", Models: []Model{{Name: "M:latest"}, {Name: "m"}}},
+		{ID: "a", Name: "alpha", Models: []Model{{Name: "m:latest"}, {Name: "other"}}},
 	})
 	replicas := v.Replicas("library/m")
 	if len(replicas) != 2 || replicas[0].Node.Name != "alpha" || replicas[1].Node.Name != "beta" {
@@ -46,7 +46,7 @@ func TestReplicasAreFoundByAnySpelling(t *testing.T) {
 func TestDamagedWeightsAreSparedIfAWholeReplicaServesButNotTheReverse(t *testing.T) {
 	node := func(id NodeID, m Model) *Node {
 		m.Name = "m"
-		return &Node{ID: id, Name: string(id), Condition: Alive, State: Active, EngineState: EngineState{Engine: &Engine{Condition: EngineReady}, Models: []Model{m}}}
+		return &Node{ID: id, Name: string(id), Condition: Alive, State: Active, Engine: &Engine{Condition: EngineReady}, Models: []Model{m}}
 	}
 	for _, tc := range []struct {
 		name       string
@@ -68,10 +68,11 @@ func TestDamagedWeightsAreSparedIfAWholeReplicaServesButNotTheReverse(t *testing
 func TestADamagedReplicaIsSparedIfAGoodOneServes(t *testing.T) {
 	good, other := "one", "two"
 	node := func(id NodeID, digest string, damaged bool, change func(*Node)) *Node {
-		n := &Node{ID: id, Name: string(id), Condition: Alive, State: Active, EngineState: EngineState{
+		n := &Node{
+			ID: id, Name: string(id), Condition: Alive, State: Active,
 			Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama), Condition: EngineReady},
 			Models: []Model{{Name: "m", Digest: digest, Damaged: damaged}},
-		}}
+		}
 		if change != nil {
 			change(n)
 		}

@@ -15,7 +15,7 @@ func TestSettingsAreStoredAndLeaveWithTheirNode(t *testing.T) {
 	if err != nil || !slices.Equal(read.Settings, Settings{{"b", "x", "1"}}) {
 		t.Fatalf("%s: %v", text, err)
 	}
-	_, err = s.Apply(Command{At: start, Configure: &Configure{Setting: Setting{Name: "y"}}})
+	_, err = s.Apply(Command{At: start, Configure: &Configure{Name: "y"}})
 	if !errors.Is(err, ErrChanged) {
 		t.Errorf("a change that was validated with older settings: %v", err)
 	}

@@ -9,7 +9,7 @@ func TestAwayNamesTheDeadHoldersOfAModel(t *testing.T) {
 	home := time.FixedZone("home", 2*3600)
 	now := time.Date(2026, 12, 17, 13, 0, 0, 0, home)
 	node := func(name string, c Condition, last time.Time, models ...string) *Node {
-		n := &Node{ID: NodeID(name), Name: name, Condition: c, LastSeen: last.UTC(), EngineState: EngineState{Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}}}
+		n := &Node{ID: NodeID(name), Name: name, Condition: c, LastSeen: last.UTC(), Engine: &Engine{Kind: Ollama, Abilities: abilitiesOf(Ollama)}}
 		for _, m := range models {
 			n.Models = append(n.Models, Model{Name: m, Digest: "1"})
 		}
@@ -47,18 +47,18 @@ func TestOnlyOnListsModelsWithoutAnotherGoodCopy(t *testing.T) {
 		others []*Node
 		only   bool
 	}{
-		"a copy":                       {whole, []*Node{{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{whole}}}}, false},
-		"a copy that is away":          {whole, []*Node{{ID: "b", Condition: Dead, State: Active, EngineState: EngineState{Models: []Model{whole}}}}, true},
-		"a copy that is drained":       {whole, []*Node{{ID: "b", Condition: Alive, State: Drained, EngineState: EngineState{Models: []Model{whole}}}}, true},
-		"a damaged copy":               {whole, []*Node{{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{{Name: "m", Digest: "d", Damaged: true}}}}}, true},
-		"another model of the name":    {whole, []*Node{{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{{Name: "m", Digest: "e"}}}}}, true},
-		"only the weights":             {whole, []*Node{{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{weights}}}}, true},
-		"weights, and the whole":       {weights, []*Node{{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{whole}}}}, false},
-		"weights, and weights":         {weights, []*Node{{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{weights}}}}, false},
+		"a copy":                       {whole, []*Node{{ID: "b", Condition: Alive, State: Active, Models: []Model{whole}}}, false},
+		"a copy that is away":          {whole, []*Node{{ID: "b", Condition: Dead, State: Active, Models: []Model{whole}}}, true},
+		"a copy that is drained":       {whole, []*Node{{ID: "b", Condition: Alive, State: Drained, Models: []Model{whole}}}, true},
+		"a damaged copy":               {whole, []*Node{{ID: "b", Condition: Alive, State: Active, Models: []Model{{Name: "m", Digest: "d", Damaged: true}}}}, true},
+		"another model of the name":    {whole, []*Node{{ID: "b", Condition: Alive, State: Active, Models: []Model{{Name: "m", Digest: "e"}}}}, true},
+		"only the weights":             {whole, []*Node{{ID: "b", Condition: Alive, State: Active, Models: []Model{weights}}}, true},
+		"weights, and the whole":       {weights, []*Node{{ID: "b", Condition: Alive, State: Active, Models: []Model{whole}}}, false},
+		"weights, and weights":         {weights, []*Node{{ID: "b", Condition: Alive, State: Active, Models: []Model{weights}}}, false},
 		"a node that has no others":    {whole, nil, false},
 		"a node that others know less": {whole, []*Node{{ID: "b", Condition: Alive, State: Active}}, true},
 	} {
-		v := NewView("a", time.Time{}, append([]*Node{{ID: "a", EngineState: EngineState{Models: []Model{c.mine}}}}, c.others...))
+		v := NewView("a", time.Time{}, append([]*Node{{ID: "a", Models: []Model{c.mine}}}, c.others...))
 		if only := v.OnlyOn("a"); (len(only) == 1) != c.only {
 			t.Errorf("%s: %v", name, only)
 		}
@@ -68,8 +68,8 @@ func TestOnlyOnListsModelsWithoutAnotherGoodCopy(t *testing.T) {
 func TestOnlyOnComparesModelsWithoutDigestsBySize(t *testing.T) {
 	for otherSize, want := range map[int64]int{5: 0, 0: 0, 6: 1} {
 		v := NewView("a", time.Time{}, []*Node{
-			{ID: "a", EngineState: EngineState{Models: []Model{{Name: "m", Size: 5}}}},
-			{ID: "b", Condition: Alive, State: Active, EngineState: EngineState{Models: []Model{{Name: "m", Size: otherSize}}}},
+			{ID: "a", Models: []Model{{Name: "m", Size: 5}}},
+			{ID: "b", Condition: Alive, State: Active, Models: []Model{{Name: "m", Size: otherSize}}},
 		})
 		if got := len(v.OnlyOn("a")); got != want {
 			t.Errorf("sizes 5 and %d: got %d last replicas, want %d", otherSize, got, want)

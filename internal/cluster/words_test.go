@@ -18,7 +18,7 @@ func TestALimitErrorNamesItsKindOfLimit(t *testing.T) {
 		"daily quota of 5 tokens/d":      {Of: LimitedTokens, Count: 5, Per: PerDay},
 		"concurrency limit of 5 streams": {Of: LimitedStreams, Count: 5},
 	} {
-		err := &LimitError{Quota: Quota{Limit: limit}, Who: "alice"}
+		err := &LimitError{Limit: limit, Who: "alice"}
 		if !strings.Contains(err.Error(), want) {
 			t.Errorf("got %q, want %q", err, want)
 		}

@@ -163,7 +163,7 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 
 	// A node that refuses a revoked key still gets the requests, so that it can tell the client why.
 	if q.key != "" && status == http.StatusForbidden {
-		return probeResult{address: address{url: url, name: url}, route: taken}
+		return probeResult{url: url, name: url, route: taken}
 	}
 
 	i := slices.IndexFunc(known.Nodes, func(n node) bool { return n.ID == health.NodeID })
@@ -182,7 +182,7 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 			return probeResult{err: refusal}
 		}
 	}
-	return probeResult{address: address{url: url, name: plaintext.Line(known.Nodes[i].Name)}, route: taken, ready: err == nil}
+	return probeResult{url: url, name: plaintext.Line(known.Nodes[i].Name), route: taken, ready: err == nil}
 }
 
 // dropEntry makes the next request look for an entry node, if the present one has this URL.

@@ -125,7 +125,7 @@ func TestAMemberWithoutAVoteCannotClaimToLead(t *testing.T) {
 		liar := newTransport(newStream("d", &memListener{id: "d", done: make(chan struct{})}, func(ctx context.Context, to cluster.NodeID) (net.Conn, error) { return tc.net.dialer("d")(ctx, to, 0) }), hclog.NewNullLogger(), func() string { return "" })
 		defer liar.Close()
 		for _, to := range nodes[:3] {
-			said := raft.AppendEntriesRequest{RPCHeader: raft.RPCHeader{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("d"), Addr: []byte("d")}, Term: 1000}
+			said := raft.AppendEntriesRequest{ProtocolVersion: raft.ProtocolVersionMax, ID: []byte("d"), Addr: []byte("d"), Term: 1000}
 			var resp raft.AppendEntriesResponse
 			if err := liar.AppendEntries(raft.ServerID(to.id), raft.ServerAddress(to.id), &said, &resp); err == nil {
 				t.Errorf("%s believes it: %+v", to.id, resp)

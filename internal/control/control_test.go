@@ -67,17 +67,19 @@ func newTestAPI(t *testing.T) *testAPI {
 	}
 	h := &testAPI{mux: http.NewServeMux(), state: state, pull: func(context.Context, func([]byte) error) error { return nil }}
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
-		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, EngineState: cluster.EngineState{
+		{
+			ID: "id-alpha", Name: "alpha", Condition: cluster.Alive,
 			Models: []cluster.Model{
 				{Name: "m", Digest: digest, Size: 5},
 				{Name: "old", Digest: digest, Placed: true},
 				{Name: "remade", Digest: other, ModifiedAt: deleted.Add(time.Minute), Damaged: true},
 			},
 			Loaded: []cluster.Loaded{{Name: "m:latest"}},
-		}},
-		{ID: "id-beta", Name: "beta", Condition: cluster.Dead, EngineState: cluster.EngineState{
+		},
+		{
+			ID: "id-beta", Name: "beta", Condition: cluster.Dead,
 			Models: []cluster.Model{{Name: "M:latest", Digest: other, Size: 6}, {Name: "stray", Digest: digest}},
-		}},
+		},
 	})
 	h.view.SetDesired(state.Models)
 	New(Deps{
@@ -247,8 +249,8 @@ func TestTheLastCopyOfAModelIsProtected(t *testing.T) {
 	}
 	h := newTestAPI(t)
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
-		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m", Digest: digest}}}},
-		{ID: "id-beta", Name: "beta", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m:latest", Digest: digest}}}},
+		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, Models: []cluster.Model{{Name: "m", Digest: digest}}},
+		{ID: "id-beta", Name: "beta", Condition: cluster.Alive, State: cluster.Active, Models: []cluster.Model{{Name: "m:latest", Digest: digest}}},
 	})
 	if w := h.ask(t, "DELETE", "/api/v1/nodes/alpha", "", nil); w.Code != 204 || !cmp.Equal(h.done, []string{"remove"}) {
 		t.Errorf("another node has it: %d %s", w.Code, w.Body)

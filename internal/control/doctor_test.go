@@ -29,10 +29,10 @@ type doctorAPI struct {
 
 func newDoctorAPI() *doctorAPI {
 	c := &doctorAPI{
-		testAPI: testAPI{mux: http.NewServeMux()},
-		alpha:   cluster.Node{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
-		beta:    cluster.Node{ID: "id-beta", Name: "beta", Condition: cluster.Alive},
-		now:     noon,
+		mux:   http.NewServeMux(),
+		alpha: cluster.Node{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
+		beta:  cluster.Node{ID: "id-beta", Name: "beta", Condition: cluster.Alive},
+		now:   noon,
 	}
 	New(Deps{
 		Room:     plain{},

@@ -49,7 +49,7 @@ func TestFaultsNameEveryNodeThatTheStatusDoesNotCountAsUp(t *testing.T) {
 		{ID: "id-alpha", Name: "alpha", Condition: cluster.Alive},
 		{ID: "id-beta", Name: "beta", Condition: cluster.Suspect},
 		{ID: "id-delta", Name: "delta", Condition: cluster.Dead},
-		{ID: "id-gamma", Name: "gamma", Condition: cluster.Alive, EngineState: cluster.EngineState{Engine: &cluster.Engine{Condition: cluster.EngineDown}}},
+		{ID: "id-gamma", Name: "gamma", Condition: cluster.Alive, Engine: &cluster.Engine{Condition: cluster.EngineDown}},
 		{ID: "id-known", Name: "known", Condition: cluster.Dead},
 		{ID: "id-sleeper", Name: "sleeper", Condition: cluster.Dead, Asleep: true},
 	})

@@ -105,7 +105,7 @@ func (c *Control) renameWithWeight(r *http.Request, n *cluster.Node, name string
 	}
 
 	previous := c.weightOf(name)
-	copied := cluster.Configure{Setting: cluster.Setting{Name: previous.Name, Value: weight.Value}}
+	copied := cluster.Configure{Name: previous.Name, Value: weight.Value}
 	if err := c.configureWithRetry(r, copied); err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (c *Control) renameWithWeight(r *http.Request, n *cluster.Node, name string
 	// logged, because `config get` warns of a weight that names no node.
 	cleanup := previous
 	if renameErr == nil {
-		cleanup = cluster.Configure{Setting: cluster.Setting{Name: weight.Name}, Unset: true}
+		cleanup = cluster.Configure{Name: weight.Name, Unset: true}
 	}
 	if err := c.configureWithRetry(r, cleanup); err != nil {
 		c.deps.Log.Warn("cannot remove an unused weight after a rename", "setting", cleanup.Name, "err", err)
@@ -135,5 +135,5 @@ func (c *Control) weightOf(name string) cluster.Configure {
 			return cluster.Configure{Setting: s}
 		}
 	}
-	return cluster.Configure{Setting: cluster.Setting{Name: weightPrefix + name}, Unset: true}
+	return cluster.Configure{Name: weightPrefix + name, Unset: true}
 }

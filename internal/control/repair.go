@@ -17,7 +17,7 @@ func (c *Control) repair(w http.ResponseWriter, r *http.Request) {
 	s := newStream(w, r)
 	result, err := c.deps.Repair(r.Context(), name, func(p api.Progress) error { return s.write(marshal(p)) })
 	if err == nil {
-		err = s.write(marshal(api.RepairProgress{Progress: api.Progress{Status: api.Success}, Result: &result}))
+		err = s.write(marshal(api.RepairProgress{Status: api.Success, Result: &result}))
 	}
 	c.endStream(s, err)
 }

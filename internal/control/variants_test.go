@@ -9,7 +9,7 @@ import (
 
 func TestVariantsAreNoConflictButTwoVersionsOfOneAre(t *testing.T) {
 	holder := func(name, digest, runner string) *cluster.Node {
-		return &cluster.Node{ID: cluster.NodeID(name), Name: name, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "q", Digest: digest, Runner: runner}}}}
+		return &cluster.Node{ID: cluster.NodeID(name), Name: name, Models: []cluster.Model{{Name: "q", Digest: digest, Runner: runner}}}
 	}
 	mac, pc := holder("mac", "a", cluster.MLX), holder("pc", "b", "llamacpp")
 	for _, c := range []struct {

@@ -119,7 +119,7 @@ type frame struct {
 // unframe finds the JSON of a record. If there is none, the frame's hasData is false.
 func (f Form) unframe(rec []byte) frame {
 	if f.isNDJSON() {
-		return frame{sse: sse{data: rec, hasData: skipSpace(rec, 0) < len(rec)}}
+		return frame{data: rec, hasData: skipSpace(rec, 0) < len(rec)}
 	}
 
 	e := parseSSE(rec)

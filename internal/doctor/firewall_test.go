@@ -43,7 +43,7 @@ func TestTheFirewallIsReportedOnlyWhereItMatters(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			rules := firewall.RulesFor(program, tc.rules, strings.Clone)
 			findings := Firewall{
-				State:     firewall.State{Program: program, Rules: rules, Networks: tc.networks, Off: tc.off},
+				Program: program, Rules: rules, Networks: tc.networks, Off: tc.off,
 				IsPerUser: true,
 				Clients:   tc.clients,
 				Nodes:     []firewall.Port{{Protocol: firewall.TCP, Number: 11436}},

@@ -19,7 +19,7 @@ func TestAGameRuleThatCanNeverApplyGetsAWarning(t *testing.T) {
 		"one of two GPUs reports it": {50, gpus{{}, {Busy: new(0)}}, false},
 		"a sleeping GPU":             {50, gpus{{Asleep: true}}, false},
 	} {
-		n := &cluster.Node{Name: "pc", NotAboveGPUPercent: tc.percent, Machine: cluster.Machine{Accelerators: tc.gpus}}
+		n := &cluster.Node{Name: "pc", NotAboveGPUPercent: tc.percent, Accelerators: tc.gpus}
 		got := false
 		diagnoseGameRule(n, func(_, _, _ string) { got = true })
 		if got != tc.want {

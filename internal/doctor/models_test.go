@@ -14,7 +14,7 @@ func TestTheDoctorNamesAModelThatDiffersBetweenMachines(t *testing.T) {
 		engine := &cluster.Engine{Kind: kind, Abilities: abilitytest.Of(kind), Condition: cluster.EngineReady}
 		return &cluster.Node{
 			ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active,
-			EngineState: cluster.EngineState{Engine: engine, Models: models},
+			Engine: engine, Models: models,
 		}
 	}
 	same := cluster.Model{Name: "same", Digest: "9"}

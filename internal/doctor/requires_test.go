@@ -11,7 +11,7 @@ import (
 func TestAnOldOllamaIsNamedWhereItCostsAReplica(t *testing.T) {
 	node := func(name, version string, models ...cluster.Model) *cluster.Node {
 		engine := &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: version}
-		return &cluster.Node{ID: cluster.NodeID(name), Name: name, EngineState: cluster.EngineState{Engine: engine, Models: models}}
+		return &cluster.Node{ID: cluster.NodeID(name), Name: name, Engine: engine, Models: models}
 	}
 	nodes := []*cluster.Node{node("nas", "0.33.0"), node("pc", "0.40.4", cluster.Model{Name: "m:latest", Digest: "new", Requires: "0.40.0"})}
 	onPC := api.Replica{Node: "pc", Digest: "new"}

@@ -29,10 +29,11 @@ func (s toldOutcomes) Acquire(_ context.Context, _ *cluster.Claim, tried []clust
 func (s toldOutcomes) Try(*cluster.Claim, []cluster.EngineID) *cluster.Lease { return nil }
 
 func TestTooMuchWorkIsToldFromABrokenEngine(t *testing.T) {
-	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+	node := &cluster.Node{
+		ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active,
 		Models: []cluster.Model{{Name: "m"}},
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
-	}}
+	}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})
 	for name, tc := range map[string]struct {
 		serve transport

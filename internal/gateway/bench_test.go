@@ -38,12 +38,13 @@ func (s *discard) SetReadDeadline(time.Time) error { return nil }
 // benchGateway is a gateway with the real scheduler and one node, whose engine answers at once.
 func benchGateway(b *testing.B, response string, contentType string, record func(api.HistoryEntry)) http.Handler {
 	b.Helper()
-	node := &cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+	node := &cluster.Node{
+		ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active,
 		Slots:  cluster.Slots{Total: 1 << 20},
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
 		Models: []cluster.Model{{Name: "m", Digest: "1"}},
 		Loaded: []cluster.Loaded{{Name: "m", ContextLength: 4096}},
-	}}
+	}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})
 	view := func() *cluster.View { return v }
 	s, err := schedule.New(schedule.Default(), schedule.DefaultQueue(), schedule.Deps{View: view})

@@ -171,7 +171,7 @@ func (g *Gateway) findWindow(ctx context.Context, x *exchange, req *request, a *
 
 	ctx, cancel := context.WithTimeout(ctx, psTimeout)
 	defer cancel()
-	listing := &request{Request: cluster.Request{Path: "/api/ps"}, route: req.route, origin: fromGateway}
+	listing := &request{Path: "/api/ps", route: req.route, origin: fromGateway}
 	ps, _, err := g.fetch(ctx, x, a.target, listing, maxPS, unknownLength)
 	if err != nil {
 		return 0, false, errWindowUnknown

@@ -93,7 +93,7 @@ func (p *purse) Check(cluster.Caller, string) (time.Duration, error) {
 	case p.refill > 0:
 		return max(0, p.refill-time.Since(p.empty)), nil
 	}
-	return 0, &cluster.LimitError{Quota: cluster.Quota{Limit: cluster.Limit{Of: cluster.LimitedTokens, Count: 100, Per: cluster.PerDay}}}
+	return 0, &cluster.LimitError{Limit: cluster.Limit{Of: cluster.LimitedTokens, Count: 100, Per: cluster.PerDay}}
 }
 
 func (p *purse) End(_ cluster.Caller, _, _ string, spent cluster.Spent) {

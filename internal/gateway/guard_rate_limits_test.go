@@ -43,7 +43,7 @@ func TestWhoHasReachedALimitIsToldInHisDialect(t *testing.T) {
 				t.Error("the engine was asked")
 				return respond(200, "{}"), nil
 			})
-			b := &book{refuses: &cluster.LimitError{Quota: cluster.Quota{Limit: limit, Reset: reset}, Who: "alice"}}
+			b := &book{refuses: &cluster.LimitError{Limit: limit, Reset: reset, Who: "alice"}}
 			g.deps.Ledger = b
 			mux := http.NewServeMux()
 			g.Register(mux)

@@ -103,10 +103,8 @@ func (s slowly) ask(t *testing.T, path, body string, serve func(node string, r *
 			}
 			list = append(list, &cluster.Node{
 				ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
-				EngineState: cluster.EngineState{
-					Engine: &cluster.Engine{Kind: s.kind, Abilities: abilitytest.Of(s.kind), Condition: condition, Routes: []string{path}},
-					Models: []cluster.Model{{Name: "m", Digest: "1"}},
-				},
+				Engine: &cluster.Engine{Kind: s.kind, Abilities: abilitytest.Of(s.kind), Condition: condition, Routes: []string{path}},
+				Models: []cluster.Model{{Name: "m", Digest: "1"}},
 			})
 		}
 		var mu sync.Mutex // two nodes may be asked at a time

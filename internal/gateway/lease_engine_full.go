@@ -66,7 +66,7 @@ func (g *Gateway) attemptOwn(x *exchange, req *request, granted grant) (*attempt
 			// those too, or else it would see a free one.
 			model, _ := own.Model(req.Key())
 			busy := max(crowded.others, own.Slots.Total, model.Slots)
-			return nil, fullError{Slots: cluster.Slots{Busy: busy, Total: crowded.others}, retryAfter: crowded.retryAfter}
+			return nil, fullError{Busy: busy, Total: crowded.others, retryAfter: crowded.retryAfter}
 		}
 
 		var err error

@@ -121,7 +121,7 @@ func TestAnEngineThatRefusesEverythingIsAvoidedButNotEjected(t *testing.T) {
 			if asked.Load() == 0 || asked.Load() > 6 {
 				t.Errorf("%s was asked %d times in 5 s", name, asked.Load())
 			}
-			for _, c := range g.deps.Explain(&cluster.Claim{Request: cluster.Request{Model: "m", Path: "/api/chat", Infers: true}}).Candidates {
+			for _, c := range g.deps.Explain(&cluster.Claim{Model: "m", Path: "/api/chat", Infers: true}).Candidates {
 				if c.Ejected != "0s" {
 					t.Errorf("%s: %s is ejected for %s", name, c.Node, c.Ejected)
 				}
@@ -221,7 +221,7 @@ func refuseTheSecondRequest(t *testing.T, after time.Duration, remote bool) {
 	time.Sleep(after)
 	do(mux, "POST", "/api/chat", shortChat)
 	time.Sleep(5 * time.Second)
-	if c := g.deps.Explain(&cluster.Claim{Request: cluster.Request{Model: "m", Path: "/api/chat", Infers: true}}).Candidates[0]; c.Ejected == "0s" {
+	if c := g.deps.Explain(&cluster.Claim{Model: "m", Path: "/api/chat", Infers: true}).Candidates[0]; c.Ejected == "0s" {
 		t.Error("the engine is not left alone")
 	}
 }

@@ -76,10 +76,11 @@ func ollamaWith(id cluster.NodeID, name, digest string) *cluster.Node {
 		Name: name, Digest: digest, Context: 4096,
 		Tags: fmt.Appendf(nil, `{"name":%q}`, name), V1: fmt.Appendf(nil, `{"id":%q}`, name),
 	}
-	return &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+	return &cluster.Node{
+		ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 		Models: []cluster.Model{m}, Loaded: []cluster.Loaded{{Name: name, ContextLength: 4096}}, Slots: cluster.Slots{Total: 1},
-	}}
+	}
 }
 
 // serverWith returns a node whose engine has one slot, all probed routes and no digests.

@@ -48,7 +48,7 @@ func (s entryScheduler) Acquire(ctx context.Context, _ *cluster.Claim, tried []c
 		return nil, &cluster.NoRoomError{Why: err.Error()}
 	}
 
-	node := &cluster.Node{ID: id, Name: name, EngineState: cluster.EngineState{Engine: entryEngine}}
+	node := &cluster.Node{ID: id, Name: name, Engine: entryEngine}
 	return &cluster.Lease{Target: node.Main(), Done: func(cluster.Outcome) {}}, nil
 }
 

@@ -197,7 +197,7 @@ func TestAToolCallOrALongPromptContinuesOnTheOtherVariant(t *testing.T) {
 
 // brokenJob returns a job whose stream of the model m has stopped on the first node.
 func (h *variantCluster) brokenJob(cause failover.Kind) *job {
-	req := &request{Request: cluster.Request{Path: "/api/chat", Model: "m", Canonical: "m:latest"}}
+	req := &request{Path: "/api/chat", Model: "m", Canonical: "m:latest"}
 	first := h.view.Load().Holders(req.Key())[0].Target
 	s := &stream{g: h.gateway, req: req, claim: &cluster.Claim{Request: req.Request}, firstEngine: first}
 	return &job{g: h.gateway, req: req, stream: s, cause: &failure{kind: cause}}

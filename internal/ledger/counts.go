@@ -99,7 +99,7 @@ func (l *Ledger) loadCounts(now time.Time) {
 	for name, d := range l.saved {
 		a := l.account(name, now)
 		for id, u := range d.Others {
-			a.others[id] = message{Counts: Counts{Day: d.Day, Requests: u.Requests, Tokens: u.Tokens}}
+			a.others[id] = message{Day: d.Day, Requests: u.Requests, Tokens: u.Tokens}
 		}
 
 		// The clock may be wrong for a while after a start, so the counts of another day are kept too.
@@ -115,7 +115,7 @@ func (l *Ledger) loadCounts(now time.Time) {
 
 		// This node's last run is treated like a lost node, so that its interrupted responses can be taken over.
 		if len(d.Open) > 0 {
-			a.others[lastRun] = message{Counts: Counts{Open: maps.Clone(d.Open)}, at: now}
+			a.others[lastRun] = message{Open: maps.Clone(d.Open), at: now}
 		}
 	}
 }

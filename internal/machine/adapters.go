@@ -27,9 +27,11 @@ func windowsGPUs(adapters []Adapter) (gpus []gpu) {
 			continue
 		}
 
-		g := gpu{id: a.ID}
-		g.Maker = makers[vendor]
-		g.Name = a.Name
+		g := gpu{
+			id:    a.ID,
+			Maker: makers[vendor],
+			Name:  a.Name,
+		}
 		g.BuiltIn = builtIn(g.Maker, a.Name)
 
 		if a.Memory <= maxVRAM {

@@ -53,13 +53,15 @@ func (s System) appleGPUs(ctx context.Context, ram cluster.Memory) []gpu {
 		limit = overrideMiB << 20
 	}
 
-	g := gpu{id: "apple"}
-	g.Maker = cluster.Apple
-	g.Name = name
-	g.Use = cluster.Expected
-	g.Unified = true
-	g.BuiltIn = true
-	g.Memory = cluster.Memory{Total: limit, Free: unreported}
+	g := gpu{
+		id:      "apple",
+		Maker:   cluster.Apple,
+		Name:    name,
+		Use:     cluster.Expected,
+		Unified: true,
+		BuiltIn: true,
+		Memory:  cluster.Memory{Total: limit, Free: unreported},
+	}
 
 	statistics := s.runProgram(ctx, "ioreg", "-r", "-d", "1", "-w", "0", "-c", "IOAccelerator")
 	if match := appleBusy.FindStringSubmatch(statistics); match != nil {

@@ -155,7 +155,7 @@ func (n *nvidia) mergeInto(all []gpu) []gpu {
 func gpusWithoutSMI(fromSystem []gpu, trouble cluster.Reason) []gpu {
 	// Only a GPU's driver can hang, so a hang proves that there is a GPU.
 	if len(fromSystem) == 0 && trouble.Cause == cluster.CauseDriverHangs {
-		fromSystem = []gpu{{Accelerator: cluster.Accelerator{Maker: cluster.NVIDIA, Use: cluster.Expected}}}
+		fromSystem = []gpu{{Maker: cluster.NVIDIA, Use: cluster.Expected}}
 	}
 
 	smiFailed := trouble.Cause != "" && trouble.Cause != causeNotInstalled
@@ -269,10 +269,12 @@ func parseSMILine(line string) (gpu, bool) {
 	busyText := fields[firstFigure+2]
 	heatText := fields[firstFigure+3]
 
-	g := gpu{id: fields[0]}
-	g.Maker = cluster.NVIDIA
-	g.Use = cluster.Expected
-	g.Name = strings.TrimSpace(strings.Join(fields[1:firstFigure], ","))
+	g := gpu{
+		id:    fields[0],
+		Maker: cluster.NVIDIA,
+		Use:   cluster.Expected,
+		Name:  strings.TrimSpace(strings.Join(fields[1:firstFigure], ",")),
+	}
 	g.BuiltIn = builtIn(g.Maker, g.Name)
 	g.Unified = g.BuiltIn
 

@@ -134,7 +134,7 @@ func outputOf(text []byte, err error) (o Output) {
 
 // anonymous returns what a measurement needs of an engine. Its loaded models are numbered instead of named.
 func anonymous(e Engine) Engine {
-	kept := Engine{Engine: cluster.Engine{Kind: e.Kind, Abilities: e.Abilities, Ours: e.Ours}, Elsewhere: e.Elsewhere}
+	kept := Engine{Kind: e.Kind, Abilities: e.Abilities, Ours: e.Ours, Elsewhere: e.Elsewhere}
 	for i, l := range e.Loaded {
 		name := fmt.Sprintf("model-%d:latest", i+1)
 		for _, m := range e.Models {

@@ -39,9 +39,11 @@ func (s System) linuxGPUs(ram cluster.Memory) (gpus []gpu) {
 			continue
 		}
 
-		g := gpu{id: path.Base(dir)}
-		g.Use = cluster.Expected
-		g.Asleep = s.asleep(dir)
+		g := gpu{
+			id:     path.Base(dir),
+			Use:    cluster.Expected,
+			Asleep: s.asleep(dir),
+		}
 		uevent := s.readText(dir, "uevent")
 		driver := valueAfter(uevent, "DRIVER=")
 
@@ -86,9 +88,11 @@ func (s System) linuxGPUs(ram cluster.Memory) (gpus []gpu) {
 // amdGPU describes a GPU from the files of the driver amdgpu.
 func (s System) amdGPU(dir string, ram cluster.Memory) gpu {
 	pciAddress := valueAfter(s.readText(dir, "uevent"), "PCI_SLOT_NAME=")
-	g := gpu{id: cmp.Or(pciAddress, dir)}
-	g.Maker = cluster.AMD
-	g.Asleep = s.asleep(dir)
+	g := gpu{
+		id:     cmp.Or(pciAddress, dir),
+		Maker:  cluster.AMD,
+		Asleep: s.asleep(dir),
+	}
 	vram := s.amdMemory(dir, "vram")
 	gtt := s.amdMemory(dir, "gtt")
 

@@ -362,7 +362,7 @@ func (w *stores) viewOf(self cluster.NodeID) *cluster.View {
 	for id, n := range w.nodes {
 		node := &cluster.Node{
 			ID: id, Name: string(id), Boot: 1, Condition: cluster.Alive, State: cluster.Active,
-			EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 		}
 		if n.ended {
 			node.Condition = cluster.Dead

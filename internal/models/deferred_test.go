@@ -207,8 +207,10 @@ func TestADeferredDeletionSparesWhatItsUserHasNotSeen(t *testing.T) {
 				a, b := nodes[0], nodes[1]
 				g.grants("a")
 				must(t, a.apply(t.Context(), cluster.Command{Place: &cluster.Place{Model: "m", Digest: &m.Model, Source: &b.id}}))
-				deletion := deferredChange{Deletes: true}
-				deletion.Place = cluster.Place{Model: "m", Digest: &m.Model, Source: &b.id, Seen: g.agreed().Models["m:latest"].Version}
+				deletion := deferredChange{
+					Deletes: true,
+					Place:   cluster.Place{Model: "m", Digest: &m.Model, Source: &b.id, Seen: g.agreed().Models["m:latest"].Version},
+				}
 
 				if err := meanwhile(a); err != nil {
 					t.Fatal(err)

@@ -204,10 +204,10 @@ func (g *group) open(n *member) {
 		Log: log, DataDir: n.data, Self: n.id, View: view, State: g.agreed, Apply: g.apply, Place: n.askLeader, Without: n.plan.Without,
 		Loader: loaderFor(view, n), Planner: n.plan, Busy: func() bool { return false },
 		FetchOn: func(ctx context.Context, id cluster.NodeID, r FetchRequest, to func([]byte) error) error {
-			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest}, Manifest: r.From}, to)
+			return n.plan.Do(ctx, plan.Step{Kind: placement.Fetch, Node: id, Name: r.Name, Digest: r.Digest, Manifest: r.From}, to)
 		},
 		RemoveOn: func(ctx context.Context, id cluster.NodeID, name string) error {
-			return n.plan.Do(ctx, plan.Step{Action: placement.Action{Kind: placement.Remove, Node: id, Name: name}}, nil)
+			return n.plan.Do(ctx, plan.Step{Kind: placement.Remove, Node: id, Name: name}, nil)
 		},
 		Files: n.files, OwnFolder: n.own, ModelsDir: map[bool]string{true: n.folder}[n.own], Engine: n, EngineModels: func() ([]cluster.Model, bool) { g.mu.Lock(); defer g.mu.Unlock(); return n.held, !n.noOllama },
 		Refresh: n.refresh, RefreshNode: g.seen, Changed: func() { n.changes.Add(1) }, Peers: caller, Mesh: in, Upstream: n.http,
@@ -415,10 +415,11 @@ func (g *group) view(self cluster.NodeID) *cluster.View {
 	defer g.mu.Unlock()
 	var nodes []*cluster.Node
 	for id, n := range g.members {
-		node := &cluster.Node{ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1, EngineState: cluster.EngineState{
+		node := &cluster.Node{
+			ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active, Boot: 1,
 			Models: slices.Clone(n.held),
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: n.ollama},
-		}}
+		}
 		node.DiskReserve = g.cfg.DiskReserveBytes
 		node.Memory.Total, node.OS, node.Arch = n.memory, n.os, "arm64"
 		if n.dead {

@@ -33,7 +33,7 @@ func TestAPullAsksTheRegistryWhetherASplitCanReadTheModel(t *testing.T) {
 			{"gptoss", nil, 50e3, ""}, // no split is possible, so nobody asks
 			{"gptoss", &cluster.Lends{Total: 1e9}, 1e9, ""},
 		} {
-			node := &cluster.Node{ID: "a", Lends: tc.lends, Machine: cluster.Machine{Memory: cluster.Memory{Total: tc.memory}}}
+			node := &cluster.Node{ID: "a", Lends: tc.lends, Memory: cluster.Memory{Total: tc.memory}}
 			view := func() *cluster.View { return cluster.NewView("a", time.Now(), []*cluster.Node{node}) }
 			m := &Models{deps: Deps{View: view}, stock: a.stock, upstream: a.upstream}
 			name, err := manifest.ParseName(tc.architecture)

@@ -40,10 +40,11 @@ func TestWhatIsCancelledIsDesiredAsItIsHeld(t *testing.T) {
 	} {
 		var nodes []*cluster.Node
 		for id, digest := range c.held {
-			n := &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+			n := &cluster.Node{
+				ID: id, Condition: cluster.Alive, State: cluster.Active,
 				Models: []cluster.Model{{Name: "M:latest", Digest: digest, Placed: true}},
 				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
-			}}
+			}
 			if id == "dead" {
 				n.Condition = cluster.Dead
 			}
@@ -147,7 +148,7 @@ func TestASplitModelStaysSplitWhenItsUpdateIsCancelled(t *testing.T) {
 	state := cluster.NewState()
 	state.ClusterID, state.Members["a"] = "home", cluster.Member{ID: "a"}
 	state.Models[old.Name] = cluster.Desired{Name: "m", Digest: strings.Repeat("b", 64), Replicas: 1, Nodes: []cluster.NodeID{"a"}, Split: true}
-	lead := &cluster.Node{ID: "a", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: []cluster.Model{old}, Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}}}
+	lead := &cluster.Node{ID: "a", Condition: cluster.Alive, Models: []cluster.Model{old}, Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}}
 	command := matchExistingReplicas(cluster.NewView("a", time.Now(), []*cluster.Node{lead}), state.Models[old.Name])
 	command.At = time.Now()
 	state, err := state.Apply(command)

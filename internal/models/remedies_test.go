@@ -42,14 +42,15 @@ func (o *ollama) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestRemediesUnloadAndLoadModelsOfAnyKind(t *testing.T) {
 	at := time.Now()
-	self := &cluster.Node{ID: "a", EngineState: cluster.EngineState{
+	self := &cluster.Node{
+		ID:     "a",
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)},
 		Loaded: []cluster.Loaded{
 			{Name: "embed", ExpiresAt: at.Add(5*time.Minute + 100*time.Millisecond)},
 			{Name: "kept", ContextLength: 32768, ExpiresAt: at.Add(2 * forEver)},
 			{Name: "unused", ExpiresAt: at.Add(2*time.Minute + 100*time.Millisecond)},
 		},
-	}}
+	}
 	for name, c := range map[string]struct {
 		remedy func(*Models) error
 		want   []string

@@ -12,7 +12,7 @@ import (
 // onTheMac returns the Models of a Mac whose owner has pulled q for MLX. A PC holds the GGUF.
 func onTheMac(state *cluster.State, placedOnPC bool) *Models {
 	holder := func(id cluster.NodeID, m cluster.Model) *cluster.Node {
-		return &cluster.Node{ID: id, Name: string(id), EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}, Models: []cluster.Model{m}}}
+		return &cluster.Node{ID: id, Name: string(id), Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}, Models: []cluster.Model{m}}
 	}
 	view := cluster.NewView("mac", time.Time{}, []*cluster.Node{
 		holder("mac", cluster.Model{Name: "q", Digest: "mlx", Runner: cluster.MLX}),

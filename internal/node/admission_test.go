@@ -115,8 +115,7 @@ func refusalOf(conn net.Conn) error {
 	defer conn.Close()
 	_ = conn.SetDeadline(time.Now().Add(10 * time.Second)) // a stream that is gone fails at the read
 	_, err := conn.Read(make([]byte, 1))
-	var refused *mesh.RefusedError
-	if errors.As(err, &refused) {
+	if refused, ok := errors.AsType[*mesh.RefusedError](err); ok {
 		return admission.Refusal(refused.Reason)
 	}
 	return err

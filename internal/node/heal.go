@@ -14,7 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/fault/signals"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/plan"
-	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
 const (
@@ -82,7 +81,7 @@ func (n *Node) remedies(treated, resting []cluster.NodeID) (due []plan.Step, nee
 		BackingOff: resting,
 	})
 	for _, t := range treatments {
-		due = append(due, plan.Step{Remedy: t.Remedy, Action: placement.Action{Kind: plan.Treat, Node: t.Node, Why: t.What}})
+		due = append(due, plan.Step{Remedy: t.Remedy, Kind: plan.Treat, Node: t.Node, Why: t.What})
 	}
 	return due, mode == config.HealingPropose
 }

@@ -48,7 +48,7 @@ func startFollowing(t *testing.T, c *clustertest.Cluster, opts ...clustertest.Op
 		t.Fatal(err)
 	}
 	n.BeforeRun = func(opened *node.Node) {
-		opened.WatchConfigFile(settings.File{Source: config.Source{File: file, Load: load}, Level: new(slog.LevelVar)})
+		opened.WatchConfigFile(settings.File{File: file, Load: load, Level: new(slog.LevelVar)})
 	}
 	n.Start()
 	return n, write

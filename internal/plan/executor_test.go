@@ -21,7 +21,7 @@ func TestOnlyRetriesThatHaveWaitedLengthenTheBackoff(t *testing.T) {
 			e.deps.Peers.Name = func(id cluster.NodeID) string { return string(id) }
 			e.deps.Do = func(context.Context, Step, func([]byte) error) error { return errors.New("no response") }
 
-			step := Step{Action: placement.Action{Kind: placement.Remove, Node: "b", Name: "m"}}
+			step := Step{Kind: placement.Remove, Node: "b", Name: "m"}
 			for range 8 {
 				<-e.begin(step).done
 				time.Sleep(interval)

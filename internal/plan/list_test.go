@@ -11,13 +11,12 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
-	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
 func TestAUserApprovesOnlyWhatShowedThen(t *testing.T) {
 	steps := &executor{ctx: t.Context(), last: map[target]*attempt{}}
 	propose := func(kind cluster.RemedyKind) string {
-		steps.propose([]Step{{Remedy: cluster.Remedy{Kind: kind}, Action: placement.Action{Kind: Treat, Node: "a"}}})
+		steps.propose([]Step{{Remedy: cluster.Remedy{Kind: kind}, Kind: Treat, Node: "a"}})
 		return steps.list()[0].ID
 	}
 	gentle, harsh := propose(cluster.FreeMemory), propose(cluster.RestartEngine)

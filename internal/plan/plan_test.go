@@ -20,10 +20,11 @@ import (
 var digest = strings.Repeat("d", 64)
 
 func node(id string, models ...cluster.Model) *cluster.Node {
-	return &cluster.Node{ID: cluster.NodeID(id), Name: id, Boot: 1, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+	return &cluster.Node{
+		ID: cluster.NodeID(id), Name: id, Boot: 1, Condition: cluster.Alive, State: cluster.Active,
 		Models: models,
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
-	}}
+	}
 }
 
 // lead makes node a the leader of nodes that never change, until the test ends. Do carries out the steps. Forget
@@ -97,7 +98,7 @@ func TestAFetchIsCancelledWhenItsModelIsNoLongerDesiredAndHasNotFailed(t *testin
 		fetch := <-begun
 		followed := make(chan error, 1)
 		go func() {
-			followed <- p.Do(t.Context(), Step{Action: placement.Action{Kind: placement.Fetch, Node: "a", Name: "m", Digest: digest}}, nil)
+			followed <- p.Do(t.Context(), Step{Kind: placement.Fetch, Node: "a", Name: "m", Digest: digest}, nil)
 		}()
 		time.Sleep(time.Hour)
 		if fetch.Err() != nil || len(begun) > 0 {

@@ -11,7 +11,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
-	"github.com/ollamamax/ollamamax/internal/plan/placement"
 )
 
 func TestARefusedRemedyTakesNobodysTurn(t *testing.T) {
@@ -28,7 +27,7 @@ func TestARefusedRemedyTakesNobodysTurn(t *testing.T) {
 		}
 		p := New(Deps{Log: slog.New(slog.DiscardHandler), Remedies: func(treated, resting []cluster.NodeID) (due []Step, ask bool) {
 			for _, next := range heal.Next(heal.Input{Now: time.Now(), View: cluster.NewView("a", time.Now(), nodes), Incidents: faults, Treated: treated, BackingOff: resting}) {
-				due = append(due, Step{Remedy: next.Remedy, Action: placement.Action{Kind: Treat, Node: next.Node}})
+				due = append(due, Step{Remedy: next.Remedy, Kind: Treat, Node: next.Node})
 			}
 			return due, true
 		}})
@@ -55,7 +54,7 @@ func TestAUserCanUndoARest(t *testing.T) {
 		Log: log, Peers: peercall.Caller{Name: func(id cluster.NodeID) string { return string(id) }},
 		Do: func(ctx context.Context, s Step, _ func([]byte) error) error { return machine.Do(ctx, s.Remedy) },
 	}}
-	rest := Step{Action: placement.Action{Kind: Treat, Node: "a"}, Remedy: cluster.Remedy{Kind: cluster.Rest}}
+	rest := Step{Kind: Treat, Node: "a", Remedy: cluster.Remedy{Kind: cluster.Rest}}
 	<-steps.begin(rest).done
 	if machine.Resting() == "" {
 		t.Fatal("the machine does not rest")

@@ -101,7 +101,7 @@ func TestANewConversationThatDiffersOnlyInAShortMessageDoesNotPauseAModel(t *tes
 		s := a.modelCacheOf(a.view().SelfNode().Main(), "m:latest")
 		turn := turnOf("ann", chat(1, 2))
 		older := prompt{Bytes: turn.Bytes + 2000, Marks: []mark{{turn.Prefix[1].Digest, turn.Bytes}}}
-		a.diagnoseMiss(s, indexTurn(turn), &restoration{plan: &plan{source: source{file: &File{Prompt: older}}}, alone: true, seen: true}, time.Second)
+		a.diagnoseMiss(s, indexTurn(turn), &restoration{plan: &plan{file: &File{Prompt: older}}, alone: true, seen: true}, time.Second)
 		a.reads(1, chat(1, 7))
 	})
 }

@@ -56,7 +56,7 @@ func (a *agent) request() *cluster.Claim {
 	if a.marksLast {
 		messages[len(messages)-1].Digest++
 	}
-	return &cluster.Claim{Request: cluster.Request{Path: "/api/chat", Infers: true, Model: "0", Canonical: "0:latest", Prefix: messages, PromptBytes: messages[len(messages)-1].Bytes}}
+	return &cluster.Claim{Path: "/api/chat", Infers: true, Model: "0", Canonical: "0:latest", Prefix: messages, PromptBytes: messages[len(messages)-1].Bytes}
 }
 
 func (tm *team) scaled(d time.Duration) time.Duration {

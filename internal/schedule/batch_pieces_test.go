@@ -14,10 +14,11 @@ func TestANodeLetsAnotherGatewaysQueryWaitBehindAPiece(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			var nodes []*cluster.Node
 			for _, id := range []cluster.NodeID{"a", "b"} {
-				nodes = append(nodes, &cluster.Node{ID: id, Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{
+				nodes = append(nodes, &cluster.Node{
+					ID: id, Condition: cluster.Alive, State: cluster.Active,
 					Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 					Models: []cluster.Model{{Name: "e", Digest: "1"}}, Loaded: []cluster.Loaded{{Name: "e"}},
-				}})
+				})
 			}
 			v := cluster.NewView("a", time.Time{}, nodes)
 			s, err := New(Default(), DefaultQueue(), Deps{View: func() *cluster.View { return v }})
@@ -25,7 +26,7 @@ func TestANodeLetsAnotherGatewaysQueryWaitBehindAPiece(t *testing.T) {
 				t.Fatal(err)
 			}
 			admit := func(piece bool) bool {
-				r := &cluster.Claim{Request: cluster.Request{Path: "/api/embed", Model: "e", Infers: true, Piece: piece, Since: time.Now()}, Gateway: "b"}
+				r := &cluster.Claim{Path: "/api/embed", Model: "e", Infers: true, Piece: piece, Since: time.Now(), Gateway: "b"}
 				lease, _ := s.Admit(r, v.SelfNode().Main(), false)
 				return lease != nil
 			}

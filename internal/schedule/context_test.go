@@ -96,15 +96,15 @@ func TestAnMLXModelHasItsTrainedLength(t *testing.T) {
 
 func TestMarkupInALongPromptIsNotTakenForTheModelsOwnText(t *testing.T) {
 	var m model
-	m.learnLength(&cluster.Claim{Request: cluster.Request{PromptBytes: 20_000}}, cluster.Outcome{PromptTokens: 60_000})
-	if likely := m.likelyTokens(&cluster.Claim{Request: cluster.Request{PromptBytes: 1000}}); likely > 2000 {
+	m.learnLength(&cluster.Claim{PromptBytes: 20_000}, cluster.Outcome{PromptTokens: 60_000})
+	if likely := m.likelyTokens(&cluster.Claim{PromptBytes: 1000}); likely > 2000 {
 		t.Errorf("a prompt of 1,000 bytes is expected to have %d tokens", likely)
 	}
 }
 
 func TestAnEarlierVersionsSystemPromptDoesNotLengthenAPrompt(t *testing.T) {
 	var m model
-	short := &cluster.Claim{Request: cluster.Request{PromptBytes: 100}}
+	short := &cluster.Claim{PromptBytes: 100}
 	m.followVersion("long")
 	m.learnLength(short, cluster.Outcome{PromptTokens: 5100})
 	m.followVersion("long")

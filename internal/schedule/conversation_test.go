@@ -115,7 +115,7 @@ func TestTheSizeOfACacheIsLearnedWithAndWithoutCounts(t *testing.T) {
 					lease, _ := c.Acquire(t.Context(), r, nil)
 					return engines[0], lease
 				}, func(*agent) int { return 0 })
-				runs = append(runs, c.Explain(&cluster.Claim{Request: cluster.Request{Model: "0", Path: "/api/chat", Infers: true}}).Candidates[0].Learned)
+				runs = append(runs, c.Explain(&cluster.Claim{Model: "0", Path: "/api/chat", Infers: true}).Candidates[0].Learned)
 			})
 		}
 		slices.SortFunc(runs, func(a, b cluster.Learned) int { return a.Keeps - b.Keeps })

@@ -76,8 +76,7 @@ func TestShedRefusesTheCallerThatHoldsMostMemory(t *testing.T) {
 				r := from(caller, i)
 				r.Held = held
 				lease, err := s.Acquire(t.Context(), r, nil)
-				var full *cluster.NoRoomError
-				if errors.As(err, &full) {
+				if _, ok := errors.AsType[*cluster.NoRoomError](err); ok {
 					mu.Lock()
 					refused[r.ID]++
 					mu.Unlock()

@@ -124,11 +124,11 @@ func (engine *engineState) statsOf(model string) *modelStats {
 	stats := engine.models[model]
 	if stats == nil {
 		stats = &modelStats{
-			name:     model,
-			digest:   nameDigest(engine.id.Name, model),
-			engine:   engine,
-			capacity: capacity{limit: 1, trialBackoff: firstBackoff},
-			overlaps: overlaps{fastest: map[sizeClass]sample{}},
+			name:   model,
+			digest: nameDigest(engine.id.Name, model),
+			engine: engine,
+			limit:  1, trialBackoff: firstBackoff,
+			fastest: map[sizeClass]sample{},
 		}
 		stats.home = engine.conversations.homeByID(homeIDOf(engine.id, model))
 		stats.home.stats = stats

@@ -26,7 +26,7 @@ func TestOnlyAFarLinkCountsInTheChoice(t *testing.T) {
 		}
 		s := scheduler(t, Default(), loaded(ready("a", "m"), "m:latest", 4096), b)
 		s.deps.Link = func(id cluster.NodeID) cluster.Link { return map[cluster.NodeID]cluster.Link{"a": c.link}[id] }
-		if e := s.Explain(&cluster.Claim{Request: cluster.Request{Model: "m", Infers: true, ImageBytes: c.image}}); e.Chosen != c.want {
+		if e := s.Explain(&cluster.Claim{Model: "m", Infers: true, ImageBytes: c.image}); e.Chosen != c.want {
 			t.Errorf("%s: want %s: %+v", name, c.want, e)
 		}
 	}

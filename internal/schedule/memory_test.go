@@ -15,7 +15,7 @@ func TestALearnedLimitDoesNotHideThatTheVRAMIsTooSmall(t *testing.T) {
 	for size, want := range map[int64]int{1e9: 0, 5e9: 1} {
 		n := scheduler(t, Default()).engineState(cluster.EngineID{})
 		n.memoryLimit = 19e9
-		node := &cluster.Node{EngineState: cluster.EngineState{Loaded: []cluster.Loaded{{Name: "job:latest", VRAM: 9e9}}}}
+		node := &cluster.Node{Loaded: []cluster.Loaded{{Name: "job:latest", VRAM: 9e9}}}
 		n.applyView(node.Main(), time.Now())
 
 		asked := n.statsOf("question:latest")
@@ -32,7 +32,7 @@ func TestASecondModelNeedsTheReserveOfEachGPU(t *testing.T) {
 		machine := &cluster.Machine{Room: &cluster.Room{Fast: cluster.Memory{Total: 24e9}}}
 		machine.Accelerators = slices.Repeat([]cluster.Accelerator{gpu}, int(gpus))
 		n := scheduler(t, Default()).engineState(cluster.EngineID{})
-		node := &cluster.Node{EngineState: cluster.EngineState{Loaded: []cluster.Loaded{{Name: "job:latest", VRAM: 21e9}}}}
+		node := &cluster.Node{Loaded: []cluster.Loaded{{Name: "job:latest", VRAM: 21e9}}}
 		n.applyView(node.Main(), time.Now())
 
 		asked := n.statsOf("question:latest")
@@ -50,7 +50,7 @@ type watchedEngine struct {
 }
 
 func (e *watchedEngine) show(loaded ...cluster.Loaded) {
-	node := &cluster.Node{EngineState: cluster.EngineState{Loaded: loaded}}
+	node := &cluster.Node{Loaded: loaded}
 	e.applyView(node.Main(), e.now)
 }
 

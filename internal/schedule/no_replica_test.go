@@ -19,7 +19,7 @@ func TestALlamaServerDoesNotResumeAFallbackProvidersModel(t *testing.T) {
 	}}
 	v := cluster.NewView("a", time.Time{}, []*cluster.Node{node})
 	for model, want := range map[string]bool{"remote": false, "any other name": true} {
-		claim := &cluster.Claim{Request: cluster.Request{Path: path, Model: model, Pinned: true}, Purpose: cluster.ForTakeover}
+		claim := &cluster.Claim{Path: path, Model: model, Pinned: true, Purpose: cluster.ForTakeover}
 		if _, found := engineFor(v, claim, nil, false); found != want {
 			t.Errorf("the llama-server resumes %q: %v, want %v", model, found, want)
 		}

@@ -270,7 +270,7 @@ func (c *machines) runClients(ctx context.Context, n int, lasting time.Duration,
 				name, id := model(turn), fmt.Sprint(turn)
 				turn++
 				mu.Unlock()
-				r := &cluster.Claim{Request: cluster.Request{ID: id, Model: name, Path: "/api/chat", Infers: true, PromptBytes: 100, MaxTokens: tokens, Caller: fmt.Sprint(i)}}
+				r := &cluster.Claim{ID: id, Model: name, Path: "/api/chat", Infers: true, PromptBytes: 100, MaxTokens: tokens, Caller: fmt.Sprint(i)}
 				one, _ := c.ask(ctx, r, tokens)
 				mu.Lock()
 				if one > 0 {

@@ -58,7 +58,7 @@ func TestOnlyTokensThatTheEngineHadProcessedCountAsReprocessed(t *testing.T) {
 // A stream on /v1 has no token counts unless the client asks for them, and a guess from the bytes may be far off.
 func TestWithoutTokenCountsTheClockShowsWhatAnUnloadHasCost(t *testing.T) {
 	h := &home{}
-	p := &modelStats{home: h, engine: &engineState{}, speed: speed{prefill: 0.001}}
+	p := &modelStats{home: h, engine: &engineState{}, prefill: 0.001}
 	c := &conversation{turns: 2, processedBy: h, processed: 16000}
 	a := &attempt{r: promptOf(1, 2, 3, 4, 5), engine: &engineState{}, stats: p, cold: true, turn: turn{conversation: c, number: 2}}
 	a.countReprocessed(cluster.Outcome{}, 5000, 5000, 20+guessLoad, time.Now())

@@ -18,7 +18,7 @@ func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 func ready(id cluster.NodeID, models ...string) *cluster.Node {
 	n := &cluster.Node{
 		ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
-		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 	}
 	for _, m := range models {
 		n.Models = append(n.Models, cluster.Model{Name: m})
@@ -52,7 +52,7 @@ func digest(n *cluster.Node, d string) *cluster.Node { n.Models[0].Digest = d; r
 func with(n *cluster.Node, change func(*cluster.Node)) *cluster.Node { change(n); return n }
 
 func TestPickPrefers(t *testing.T) {
-	big := cluster.Claim{Request: cluster.Request{Model: "m", PromptBytes: 100_000}}
+	big := cluster.Claim{Model: "m", PromptBytes: 100_000}
 	for _, tc := range []struct {
 		name    string
 		nodes   []*cluster.Node
@@ -60,28 +60,28 @@ func TestPickPrefers(t *testing.T) {
 		tried   []cluster.EngineID
 		want    cluster.NodeID // "" for none
 	}{
-		{"the holder to others", []*cluster.Node{ready("a"), ready("b", "m")}, cluster.Claim{Request: cluster.Request{Model: "M"}}, nil, "b"},
-		{"loaded to stored", []*cluster.Node{ready("a", "m"), loaded(ready("b", "m"), "m:latest", 4096)}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, "b"},
+		{"the holder to others", []*cluster.Node{ready("a"), ready("b", "m")}, cluster.Claim{Model: "M"}, nil, "b"},
+		{"loaded to stored", []*cluster.Node{ready("a", "m"), loaded(ready("b", "m"), "m:latest", 4096)}, cluster.Claim{Model: "m"}, nil, "b"},
 		{"stored to loaded with too small a context", []*cluster.Node{loaded(ready("a", "m"), "m", 4096), ready("b", "m")}, big, nil, "b"},
 		{"the larger context", []*cluster.Node{loaded(ready("a", "m"), "m", 4096), loaded(ready("b", "m"), "m", 262144)}, big, nil, "b"},
-		{"alive to suspect", []*cluster.Node{with(loaded(ready("a", "m"), "m", 0), func(n *cluster.Node) { n.Condition = cluster.Suspect }), ready("b", "m")}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, "b"},
-		{"suspect to none", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Condition = cluster.Suspect })}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, "a"},
-		{"no dead node", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Condition = cluster.Dead })}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, ""},
-		{"no draining node", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.State = cluster.Draining })}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, ""},
-		{"no node whose engine is down", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineDown })}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, ""},
-		{"none tried before", []*cluster.Node{ready("a", "m"), ready("b", "m")}, cluster.Claim{Request: cluster.Request{Model: "m"}}, mains("a"), "b"},
-		{"its own engine for a model that nobody holds", []*cluster.Node{ready("a"), ready("self")}, cluster.Claim{Request: cluster.Request{Model: "x"}}, nil, "self"},
-		{"its own engine for a cloud model", []*cluster.Node{ready("a", "m:cloud"), ready("self")}, cluster.Claim{Request: cluster.Request{Model: "m:cloud"}}, nil, "self"},
+		{"alive to suspect", []*cluster.Node{with(loaded(ready("a", "m"), "m", 0), func(n *cluster.Node) { n.Condition = cluster.Suspect }), ready("b", "m")}, cluster.Claim{Model: "m"}, nil, "b"},
+		{"suspect to none", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Condition = cluster.Suspect })}, cluster.Claim{Model: "m"}, nil, "a"},
+		{"no dead node", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Condition = cluster.Dead })}, cluster.Claim{Model: "m"}, nil, ""},
+		{"no draining node", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.State = cluster.Draining })}, cluster.Claim{Model: "m"}, nil, ""},
+		{"no node whose engine is down", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineDown })}, cluster.Claim{Model: "m"}, nil, ""},
+		{"none tried before", []*cluster.Node{ready("a", "m"), ready("b", "m")}, cluster.Claim{Model: "m"}, mains("a"), "b"},
+		{"its own engine for a model that nobody holds", []*cluster.Node{ready("a"), ready("self")}, cluster.Claim{Model: "x"}, nil, "self"},
+		{"its own engine for a cloud model", []*cluster.Node{ready("a", "m:cloud"), ready("self")}, cluster.Claim{Model: "m:cloud"}, nil, "self"},
 		{"no other engine while its own is starting, for what names no model", []*cluster.Node{ready("a"), with(ready("self"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting })}, cluster.Claim{}, nil, ""},
-		{"another engine while its own is starting, for a model", []*cluster.Node{ready("a", "m"), with(ready("self", "m"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting })}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, "a"},
-		{"only nodes with the digest of its own", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Models[0].Digest = "1" }), with(ready("self", "m"), func(n *cluster.Node) { n.Models[0].Digest = "2" })}, cluster.Claim{Request: cluster.Request{Model: "m"}}, nil, "self"},
-		{"for Ollama's routes only Ollamas", []*cluster.Node{v1(ready("self", "m")), digest(ready("b", "m"), "1")}, cluster.Claim{Request: cluster.Request{Path: "/api/chat", Model: "m"}}, nil, "b"},
-		{"nobody for Ollama's routes, if only others hold the model", []*cluster.Node{ready("a"), v1(ready("b", "m"))}, cluster.Claim{Request: cluster.Request{Path: "/api/chat", Model: "m"}}, nil, ""},
-		{"its own engine's model for OpenAI's routes", []*cluster.Node{v1(ready("self", "m")), digest(ready("b", "m"), "1")}, cluster.Claim{Request: cluster.Request{Path: "/v1/chat/completions", Model: "m"}}, nil, "self"},
-		{"no model without a digest after one with", []*cluster.Node{v1(ready("a", "m")), digest(ready("self", "m"), "1")}, cluster.Claim{Request: cluster.Request{Path: "/v1/chat/completions", Model: "m"}}, mains("self"), ""},
-		{"an engine that has the route, for a model that nobody holds", []*cluster.Node{v1(ready("self")), ready("b")}, cluster.Claim{Request: cluster.Request{Path: "/api/chat", Model: "x"}}, nil, "b"},
-		{"an Ollama for a cloud model", []*cluster.Node{v1(ready("self")), ready("b")}, cluster.Claim{Request: cluster.Request{Path: "/v1/chat/completions", Model: "x:cloud"}}, nil, "b"},
-		{"another engine while its own is starting, for a route that it will not have", []*cluster.Node{ready("a"), v1(with(ready("self"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting }))}, cluster.Claim{Request: cluster.Request{Path: "/api/pull"}}, nil, "a"},
+		{"another engine while its own is starting, for a model", []*cluster.Node{ready("a", "m"), with(ready("self", "m"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting })}, cluster.Claim{Model: "m"}, nil, "a"},
+		{"only nodes with the digest of its own", []*cluster.Node{with(ready("a", "m"), func(n *cluster.Node) { n.Models[0].Digest = "1" }), with(ready("self", "m"), func(n *cluster.Node) { n.Models[0].Digest = "2" })}, cluster.Claim{Model: "m"}, nil, "self"},
+		{"for Ollama's routes only Ollamas", []*cluster.Node{v1(ready("self", "m")), digest(ready("b", "m"), "1")}, cluster.Claim{Path: "/api/chat", Model: "m"}, nil, "b"},
+		{"nobody for Ollama's routes, if only others hold the model", []*cluster.Node{ready("a"), v1(ready("b", "m"))}, cluster.Claim{Path: "/api/chat", Model: "m"}, nil, ""},
+		{"its own engine's model for OpenAI's routes", []*cluster.Node{v1(ready("self", "m")), digest(ready("b", "m"), "1")}, cluster.Claim{Path: "/v1/chat/completions", Model: "m"}, nil, "self"},
+		{"no model without a digest after one with", []*cluster.Node{v1(ready("a", "m")), digest(ready("self", "m"), "1")}, cluster.Claim{Path: "/v1/chat/completions", Model: "m"}, mains("self"), ""},
+		{"an engine that has the route, for a model that nobody holds", []*cluster.Node{v1(ready("self")), ready("b")}, cluster.Claim{Path: "/api/chat", Model: "x"}, nil, "b"},
+		{"an Ollama for a cloud model", []*cluster.Node{v1(ready("self")), ready("b")}, cluster.Claim{Path: "/v1/chat/completions", Model: "x:cloud"}, nil, "b"},
+		{"another engine while its own is starting, for a route that it will not have", []*cluster.Node{ready("a"), v1(with(ready("self"), func(n *cluster.Node) { n.Engine.Condition = cluster.EngineStarting }))}, cluster.Claim{Path: "/api/pull"}, nil, "a"},
 		{"any engine, if it has none", []*cluster.Node{ready("a"), with(ready("self"), func(n *cluster.Node) { n.Engine = nil })}, cluster.Claim{}, nil, "a"},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -109,7 +109,7 @@ func scheduler(t *testing.T, cfg Config, nodes ...*cluster.Node) *Scheduler {
 
 // prompt returns a request that needs a slot for the model m.
 func prompt(bytes int) *cluster.Claim {
-	return &cluster.Claim{Request: cluster.Request{Model: "m", Path: "/api/chat", Infers: true, PromptBytes: bytes, MaxTokens: 100}}
+	return &cluster.Claim{Model: "m", Path: "/api/chat", Infers: true, PromptBytes: bytes, MaxTokens: 100}
 }
 
 func slots(n *cluster.Node, total int) *cluster.Node { n.Slots.Total = total; return n }
@@ -157,7 +157,7 @@ func TestLabelsAndAvailabilityLeaveNodesOut(t *testing.T) {
 	}
 	b.Unavailable = "on battery"
 	for range 20 {
-		if lease := s.Try(&cluster.Claim{Request: cluster.Request{Model: "m"}}, nil); lease.Node.ID != "a" {
+		if lease := s.Try(&cluster.Claim{Model: "m"}, nil); lease.Node.ID != "a" {
 			t.Fatal("a node that its owner keeps for himself")
 		}
 	}
@@ -168,19 +168,19 @@ func TestADamagedReplicaIsUsedOnlyIfNoGoodOneServes(t *testing.T) {
 	b.Models[0].Damaged = true
 	s := scheduler(t, Default(), a, b)
 	for range 20 {
-		lease := s.Try(&cluster.Claim{Request: cluster.Request{Model: "m"}}, nil)
+		lease := s.Try(&cluster.Claim{Model: "m"}, nil)
 		if lease.Node.ID != "a" {
 			t.Fatal("a node whose files are damaged")
 		}
 		lease.Done(cluster.Outcome{})
 	}
-	if why := s.Explain(&cluster.Claim{Request: cluster.Request{Model: "m"}}).Candidates[1].Why; why != damaged {
+	if why := s.Explain(&cluster.Claim{Model: "m"}).Candidates[1].Why; why != damaged {
 		t.Errorf("explained as %q", why)
 	}
 	a = ready("a", "m")
 	a.Condition = cluster.Dead
 	s = scheduler(t, Default(), a, b)
-	if lease := s.Try(&cluster.Claim{Request: cluster.Request{Model: "m"}}, nil); lease == nil || lease.Node.ID != "b" {
+	if lease := s.Try(&cluster.Claim{Model: "m"}, nil); lease == nil || lease.Node.ID != "b" {
 		t.Errorf("the only serving replica got no request: %v", lease)
 	}
 }
@@ -202,7 +202,7 @@ func TestACopyOfTheWeightsContinuesOnlyResponsesOfSuchCopies(t *testing.T) {
 		{"goes on with the Ollama's", a.Models[0].Kin(), "a", ""},
 		{"goes on with the weights'", b.Models[0].Kin(), "b", ""},
 	} {
-		r := &cluster.Claim{Request: cluster.Request{Model: "m", Path: "/v1/completions", Infers: true, Pinned: tc.digest != "", Digest: tc.digest}}
+		r := &cluster.Claim{Model: "m", Path: "/v1/completions", Infers: true, Pinned: tc.digest != "", Digest: tc.digest}
 		lease, got := s.Try(r, mains(tc.tried)), cluster.NodeID("")
 		if lease != nil {
 			got = lease.Node.ID
@@ -310,7 +310,7 @@ func TestANodeOfWeightZeroGetsNothingEvenIfTheOthersAreFull(t *testing.T) {
 
 func TestAResponseWithoutADigestContinuesOnANodeWithoutADigest(t *testing.T) {
 	s := scheduler(t, Default(), v1(ready("a", "m")), digest(ready("self", "m"), "1")) // "1" stands for the name
-	r := &cluster.Claim{Request: cluster.Request{Model: "m", Path: "/v1/chat/completions", Infers: true, Pinned: true}, Purpose: cluster.ForTakeover}
+	r := &cluster.Claim{Model: "m", Path: "/v1/chat/completions", Infers: true, Pinned: true, Purpose: cluster.ForTakeover}
 	if lease := s.Try(r, nil); lease == nil || lease.Node.ID != "a" {
 		t.Errorf("goes on at %+v", lease)
 	}

@@ -122,7 +122,7 @@ func (c *client) next() (r *cluster.Claim, tokens int) {
 		longer = 10
 	}
 	prompt, tokens := c.draw(c.prompt*longer), c.draw(c.output*longer)
-	r = &cluster.Claim{Request: cluster.Request{Path: "/api/chat", Infers: true, Caller: c.name, Model: "0"}}
+	r = &cluster.Claim{Path: "/api/chat", Infers: true, Caller: c.name, Model: "0"}
 	if c.turns > 0 {
 		if c.turn++; c.turn%c.turns == 1 {
 			c.history, c.talk = 0, nil

@@ -12,10 +12,9 @@ func TestASplitModelEvictsNoOtherModelOfItsHeadNode(t *testing.T) {
 	n := scheduler(t, Default()).engineState(cluster.EngineID{})
 	n.memoryLimit = 16e9
 	head := &cluster.Node{
-		ID: "lead", EngineState: cluster.EngineState{
-			Loaded: []cluster.Loaded{{Name: "big:latest"}, {Name: "small:latest"}},
-			Models: []cluster.Model{{Name: "big:latest", Size: 40e9, Spread: "about 6 tokens a second"}, {Name: "small:latest", Size: 4e9}, {Name: "other:latest", Size: 4e9}},
-		},
+		ID:     "lead",
+		Loaded: []cluster.Loaded{{Name: "big:latest"}, {Name: "small:latest"}},
+		Models: []cluster.Model{{Name: "big:latest", Size: 40e9, Spread: "about 6 tokens a second"}, {Name: "small:latest", Size: 4e9}, {Name: "other:latest", Size: 4e9}},
 	}
 	n.applyView(head.Main(), time.Now())
 	other := n.statsOf("other:latest")

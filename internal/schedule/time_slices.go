@@ -73,10 +73,12 @@ func (s *Scheduler) extendStreak(a *attempt, outcome cluster.Outcome, now time.T
 
 	// It does not pay to wait about as long for the next request as a load takes.
 	pause := min(loopPause, cmp.Or(duration(a.stats.loadTime/2), loopPause))
-	next := pausedStreak{priority: r.Priority, until: now.Add(pause)}
-	next.Requests = r.Streak.Requests + 1
-	next.Longest = max(r.Streak.Longest, a.timeWithoutLoad(outcome, now))
-	next.WasHeld = r.WasHeld
+	next := pausedStreak{
+		priority: r.Priority, until: now.Add(pause),
+		Requests: r.Streak.Requests + 1,
+		Longest:  max(r.Streak.Longest, a.timeWithoutLoad(outcome, now)),
+		WasHeld:  r.WasHeld,
+	}
 
 	// A loop that has been held, and has then got no slice of its own, starts over. Somebody who cannot be held has evicted its model.
 	if r.Streak.WasHeld && a.cold {

@@ -18,7 +18,7 @@ func TestAModelOnTheCPUFailsOnlyWhereAGPUShouldRunIt(t *testing.T) {
 		"an unused NVIDIA":    {[]cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Unused}}, api.CheckFailed},
 		"an expected AMD":     {[]cluster.Accelerator{{Maker: cluster.AMD, Use: cluster.Expected}}, api.CheckFailed},
 	} {
-		n := &cluster.Node{Machine: cluster.Machine{Room: &cluster.Room{}, Accelerators: row.gpus}}
+		n := &cluster.Node{Room: &cluster.Room{}, Accelerators: row.gpus}
 		n.Engine, n.Loaded = &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama)}, []cluster.Loaded{{Name: "m"}}
 		if got := onGPU(t.Context(), &subject{Target: n.Main(), model: "m:latest"}); got.Result != row.want {
 			t.Errorf("%s: %+v, want %s", name, got, row.want)

@@ -56,10 +56,8 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		host := &fakeHost{links: map[cluster.NodeID]Link{"near": {time.Millisecond, 100e6}, "silent": {time.Hour, 1}}}
 		gpu := cluster.Node{
-			ID: "gpu", Machine: cluster.Machine{Accelerators: []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
-			EngineState: cluster.EngineState{
-				Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}},
-			},
+			ID: "gpu", Accelerators: []cluster.Accelerator{{Maker: cluster.NVIDIA, Use: cluster.Expected}}, Paces: []cluster.Pace{{Model: "m:latest", Now: 50, Usual: 60}},
+			Models: []cluster.Model{{Name: "m", Footprint: &cluster.Footprint{Weights: 20e9, Read: 4e9}}},
 		}
 		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&gpu})
 		meter := NewMeter(host, host)

@@ -39,9 +39,10 @@ func TestOnlyAModelThatSurelyFitsNowhereIsSpreadUnasked(t *testing.T) {
 	} {
 		s := cluster.NewState()
 		w := world{desired: s.Models}
-		w.self = cluster.Node{ID: "self", EngineState: cluster.EngineState{
+		w.self = cluster.Node{
+			ID:     "self",
 			Models: []cluster.Model{{Name: name, Digest: "d", Footprint: &cluster.Footprint{Weights: 24e9}}},
-		}}
+		}
 		w.other = cluster.Node{ID: "other", State: cluster.Active, Lends: &cluster.Lends{Total: 12e9, Free: 12e9, Version: "8"}}
 		w.self.Memory.Total = 16e9
 		tc.change(&w)

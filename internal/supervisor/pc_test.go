@@ -203,7 +203,8 @@ func (p *pc) startOllama(address string) *program {
 
 func (p *pc) startParent(replaces bool) *program {
 	return p.start(func(self *program) {
-		parent := parent{locks: self, network: self, Config: Config{
+		parent := parent{
+			locks: self, network: self,
 			Log: slog.New(slog.NewTextHandler(p, nil)), RunDir: p.runDir, Replaces: replaces,
 			TakePort: func() (string, error) {
 				if mistake := read(p, &p.mistake); mistake != nil {
@@ -211,7 +212,7 @@ func (p *pc) startParent(replaces bool) *program {
 				}
 				return read(p, &p.address), nil
 			},
-		}}
+		}
 		parent.runNode = func() error {
 			p.change(func() { p.starts = append(p.starts, time.Now()) })
 			select {

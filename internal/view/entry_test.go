@@ -30,8 +30,10 @@ func TestChangesLeadToTheSameEntryAsReadingItWhole(t *testing.T) {
 	for step := range 1000 {
 		other, text := cluster.Node{}, fmt.Sprint("x", random.IntN(3))
 		if random.IntN(3) > 0 { // else the field goes away
-			other = cluster.Node{Labels: map[string]string{text: "y"}, Preload: []string{text}, HandsOff: true, Sleep: &cluster.Sleep{}}
-			other.OS = text
+			other = cluster.Node{
+				Labels: map[string]string{text: "y"}, Preload: []string{text}, HandsOff: true, Sleep: &cluster.Sleep{},
+				OS: text,
+			}
 			for range 1 + random.IntN(3) { // sometimes with a name twice
 				name := fmt.Sprint("<m>", random.IntN(5))
 				other.Models = append(other.Models, cluster.Model{Name: name, Context: random.IntN(2)})
@@ -118,7 +120,7 @@ func TestTheFiguresOfOtherNodesMakeFewViews(t *testing.T) {
 		b := newWorld().builder(t.TempDir())
 		t.Cleanup(synctest.Wait) // for the last files
 		loading := func(second int64, name string) []byte {
-			return entry(t, cluster.Node{EngineState: cluster.EngineState{Loaded: loadedUntil(second, name)}})
+			return entry(t, cluster.Node{Loaded: loadedUntil(second, name)})
 		}
 		b.ReceiveEntry("b", 1, 1, loading(1, "m"))
 		go b.Run(t.Context())

@@ -11,7 +11,7 @@ import (
 
 func TestWhatANodeTellsOfItsMachineIsBounded(t *testing.T) {
 	huge := cluster.Memory{Total: math.MaxInt64, Free: -1}
-	lie := cluster.Node{EngineState: cluster.EngineState{Loaded: []cluster.Loaded{{Size: math.MaxInt64, VRAM: -1}}}}
+	lie := cluster.Node{Loaded: []cluster.Loaded{{Size: math.MaxInt64, VRAM: -1}}}
 	lie.Room = &cluster.Room{All: cluster.Memory{Total: 5, Free: 9}, Fast: huge}
 	lie.Accelerators = slices.Repeat([]cluster.Accelerator{{Name: strings.Repeat("x", 900), Memory: huge}}, 100)
 	told, _ := newWorld().builder(t.TempDir()).ReceiveEntry("b", 1, 1, entry(t, lie))

@@ -65,7 +65,7 @@ func TestAViewJoinsWhatIsAgreedToldAndJudged(t *testing.T) {
 	w := newWorld()
 	b := w.builder(t.TempDir())
 	b.Heard("b", Load{Slots: cluster.Slots{Busy: 1, Total: 4}, Queue: 2})
-	b.ReceiveEntry("b", 7, 2, entry(t, cluster.Node{ID: "somebody else", Name: "x", State: cluster.Active, EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m"}}}}))
+	b.ReceiveEntry("b", 7, 2, entry(t, cluster.Node{ID: "somebody else", Name: "x", State: cluster.Active, Models: []cluster.Model{{Name: "m"}}}))
 	b.Publish()
 	a, other := b.View().SelfNode(), b.View().Node("b")
 	if a.Name != "attic" || !a.Leader || a.Role != cluster.Voter || a.State != cluster.Active || !b.View().Quorum {
@@ -84,7 +84,7 @@ func TestAViewJoinsWhatIsAgreedToldAndJudged(t *testing.T) {
 
 func TestWhatOneNodeTellsIsBounded(t *testing.T) {
 	b := newWorld().builder(t.TempDir())
-	told, _ := b.ReceiveEntry("b", 1, 1, entry(t, cluster.Node{EngineState: cluster.EngineState{Models: make([]cluster.Model, maxModels+1)}, P2PAddrs: make([]string, MaxAddrs+1)}))
+	told, _ := b.ReceiveEntry("b", 1, 1, entry(t, cluster.Node{Models: make([]cluster.Model, maxModels+1), P2PAddrs: make([]string, MaxAddrs+1)}))
 	if len(told.Models) != maxModels || len(told.P2PAddrs) != MaxAddrs {
 		t.Errorf("%d models and %d addresses were taken", len(told.Models), len(told.P2PAddrs))
 	}
@@ -126,7 +126,7 @@ func TestWhatANodeToldLastSurvivesARestart(t *testing.T) {
 
 	b := w.builder(folder)
 	w.lastHeard = heard
-	b.ReceiveEntry("b", 7, 1, entry(t, cluster.Node{ID: "b", EngineState: cluster.EngineState{Models: []cluster.Model{{Name: "m"}}}}))
+	b.ReceiveEntry("b", 7, 1, entry(t, cluster.Node{ID: "b", Models: []cluster.Model{{Name: "m"}}}))
 	b.Run(stopped)
 
 	w.condition, w.lastHeard = cluster.Dead, time.Time{} // b is away from now on

@@ -20,7 +20,7 @@ func TestALenderStaysAwakeOnlyWhileAHeadNodeAnswers(t *testing.T) {
 		"it died meanwhile": {cluster.Dead, 1, "over two", false},
 		"no split model":    {cluster.Alive, 1, "", false},
 	} {
-		head := &cluster.Node{ID: "lead", Condition: tc.condition, EngineState: cluster.EngineState{Slots: cluster.Slots{Busy: tc.busy}}}
+		head := &cluster.Node{ID: "lead", Condition: tc.condition, Slots: cluster.Slots{Busy: tc.busy}}
 		head.Models = []cluster.Model{{Name: "m:latest", Spread: tc.spread}}
 		if got := HeadIsResponding(cluster.NewView("lead", time.Now(), []*cluster.Node{head})); got != tc.want {
 			t.Errorf("%s: %v", name, got)

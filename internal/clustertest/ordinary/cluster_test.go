@@ -215,12 +215,11 @@ func (m *machine) rebuild() {
 			m.dead = append(m.dead, fmt.Sprintf("%s of %s after %v: %s", other.id, m.id, time.Since(m.day.begins), why.Text))
 		}
 		nodes = append(nodes, &cluster.Node{
-			ID: other.id, Name: string(other.id), Condition: condition, Cause: why.Cause, Why: why.Text, State: cluster.Active, LastSeen: time.Now(), EngineState: cluster.EngineState{
-				Engine: &beside,
-				Models: slices.Clone(status.Models),
-				Loaded: status.Loaded,
-				Slots:  cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()},
-			}, Queue: other.scheduler.Length(),
+			ID: other.id, Name: string(other.id), Condition: condition, Cause: why.Cause, Why: why.Text, State: cluster.Active, LastSeen: time.Now(),
+			Engine: &beside,
+			Models: slices.Clone(status.Models),
+			Loaded: status.Loaded,
+			Slots:  cluster.Slots{Busy: other.engine.Busy(), Total: other.engine.Slots()}, Queue: other.scheduler.Length(),
 		})
 		if condition == cluster.Late {
 			nodes[len(nodes)-1].Condition, nodes[len(nodes)-1].IsLate = cluster.Alive, true

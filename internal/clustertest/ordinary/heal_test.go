@@ -49,7 +49,7 @@ func (f *files) Open(name string) (fs.File, error) { return f.Load().Open(name) 
 func newPatient(t *testing.T) *patient {
 	engine := cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40", Condition: cluster.EngineReady, Ours: true}
 	p := &patient{t: t, folder: t.TempDir()}
-	p.node = cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, EngineState: cluster.EngineState{Engine: &engine, Models: []cluster.Model{{Name: "m"}, {Name: "large"}}}}
+	p.node = cluster.Node{ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active, Engine: &engine, Models: []cluster.Model{{Name: "m"}, {Name: "large"}}}
 	for _, name := range []string{"b", "c", "d"} {
 		other := p.node
 		other.ID, other.Name = cluster.NodeID(name), name

@@ -61,9 +61,7 @@ func TestTheNineMachines(t *testing.T) {
 func nodeOn(t *testing.T, c *machinetest.Computer) *cluster.Node {
 	return &cluster.Node{
 		ID: cluster.NodeID(c.Name), Name: c.Name, Condition: cluster.Alive, State: cluster.Active, Machine: c.Machine(t.Context()),
-		EngineState: cluster.EngineState{
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
-		},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
 	}
 }
 
@@ -126,7 +124,7 @@ func chooseBeside(t *testing.T, kind kindOfMachine) {
 		t.Fatal(err)
 	}
 	times := map[string]time.Duration{}
-	explained := s.Explain(&cluster.Claim{Request: cluster.Request{Model: "m", Path: "/api/chat", Infers: true, PromptBytes: 400, MaxTokens: 100}})
+	explained := s.Explain(&cluster.Claim{Model: "m", Path: "/api/chat", Infers: true, PromptBytes: 400, MaxTokens: 100})
 	for _, c := range explained.Candidates {
 		if times[c.Node], err = time.ParseDuration(c.Score); err != nil {
 			t.Fatal(err)

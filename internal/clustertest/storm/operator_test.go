@@ -93,7 +93,7 @@ type sender func(method, path string, body, result any) error
 func (o *operator) changeKey(send sender) error {
 	live := slices.DeleteFunc(slices.Clone(o.keys), func(k *keyRecord) bool { return k.revoked || k.inDoubt })
 	if len(live) == 0 || chance(o.random, 35) {
-		k := &keyRecord{Key: api.Key{User: fmt.Sprint("user", len(o.keys))}}
+		k := &keyRecord{User: fmt.Sprint("user", len(o.keys))}
 		o.keys = append(o.keys, k)
 		err := send(http.MethodPost, "/api/v1/keys", api.KeyRequest{User: k.User}, &k.Key)
 		k.inDoubt = err != nil

@@ -106,14 +106,15 @@ func (p *plan) drawNodes(random *rand.Rand) {
 }
 
 func (p *plan) addNode(random *rand.Rand, kind enginetest.Kind) *nodePlan {
-	p.nodes = append(p.nodes, nodePlan{name: nodeName(len(p.nodes)), knowsSlots: chance(random, 60), enginePlan: enginePlan{
+	p.nodes = append(p.nodes, nodePlan{
+		name: nodeName(len(p.nodes)), knowsSlots: chance(random, 60),
 		kind:     kind,
 		slots:    oneOf(random, 1, 2, 2, 4),
 		queue:    oneOf(random, 512, 512, 512, 2),
 		prefill:  oneOf(random, 150.0, 400, 1000),
 		tokenGap: between(random, 50*time.Millisecond, 200*time.Millisecond),
 		loadTime: between(random, 100*time.Millisecond, 2*time.Second),
-	}})
+	})
 	return &p.nodes[len(p.nodes)-1]
 }
 

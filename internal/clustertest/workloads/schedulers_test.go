@@ -62,10 +62,12 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 }
 
 func (d *draw) node(i int) cluster.Node {
-	n := cluster.Node{ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint(i), Condition: cluster.Alive, State: cluster.Active}
-	n.Engine = &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}
-	n.Room = &cluster.Room{All: cluster.Memory{Total: 64e9, Free: 64e9}}
-	n.OnBattery = d.machines[i].onBattery
+	n := cluster.Node{
+		ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint(i), Condition: cluster.Alive, State: cluster.Active,
+		Engine:    &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
+		Room:      &cluster.Room{All: cluster.Memory{Total: 64e9, Free: 64e9}},
+		OnBattery: d.machines[i].onBattery,
+	}
 
 	switch m := d.machines[i]; {
 	case m.isElsewhere:
@@ -146,10 +148,10 @@ func (s *schedulers) ask(r *request) bool {
 	if !entry.engine.isOn() {
 		entry = s.members[0]
 	}
-	claim := &cluster.Claim{Request: cluster.Request{
+	claim := &cluster.Claim{
 		Path: "/api/chat", Infers: true, Model: r.model.name, Canonical: r.model.name,
 		Caller: r.caller, Prefix: r.prompt, PromptBytes: r.bytes(), Since: time.Now(),
-	}}
+	}
 	for {
 		lease, err := entry.Acquire(context.Background(), claim, nil)
 		if err != nil {

@@ -77,7 +77,7 @@ func key(user string, role cluster.UserRole) cluster.Command {
 
 // restore plans a restore into a cluster where the machine attic holds some models.
 func restore(b api.Backup, s *cluster.State, held ...cluster.Model) (commands []cluster.Command, result api.Restored) {
-	change, result := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, EngineState: cluster.EngineState{Models: held}}}), nil)
+	change, result := Plan(b, s, cluster.NewView("new-attic", now, []*cluster.Node{{ID: "new-attic", Name: "attic", Condition: cluster.Alive, Models: held}}), nil)
 	for _, part := range change.Parts() {
 		commands = append(commands, cluster.Command{Restore: part})
 	}

@@ -13,8 +13,8 @@ import (
 func TestMetricsHaveOnlyTheKnownFiguresOfLivingAccelerators(t *testing.T) {
 	gpu := cluster.Accelerator{Maker: cluster.NVIDIA, Name: "RTX", Memory: cluster.Memory{Total: 24e9, Free: 4e9}, Use: cluster.Used, Busy: new(40), Heat: new(60)}
 	view := cluster.NewView("pc", time.Now(), []*cluster.Node{
-		{ID: "pc", Name: "pc", Condition: cluster.Alive, Machine: cluster.Machine{Accelerators: []cluster.Accelerator{gpu, {Use: cluster.Unused}}}},
-		{ID: "off", Name: "off", Condition: cluster.Dead, Machine: cluster.Machine{Accelerators: []cluster.Accelerator{gpu}}},
+		{ID: "pc", Name: "pc", Condition: cluster.Alive, Accelerators: []cluster.Accelerator{gpu, {Use: cluster.Unused}}},
+		{ID: "off", Name: "off", Condition: cluster.Dead, Accelerators: []cluster.Accelerator{gpu}},
 	})
 	r := prometheus.NewPedanticRegistry()
 	registerAccelerators(r, func() *cluster.View { return view })

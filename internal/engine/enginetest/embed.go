@@ -32,7 +32,7 @@ func (s *Server) embed(ex *exchange) {
 	}
 
 	prompt := strings.TrimSpace(fmt.Sprintln(texts...))
-	inference := &request{GenerateRequest: api.GenerateRequest{KeepAlive: req.KeepAlive}}
+	inference := &request{KeepAlive: req.KeepAlive}
 	err := s.infer(ex, m.Model, inference, prompt, func(_ *slot, metrics api.Metrics) error {
 		if err := ex.sleep(s.cfg.FirstToken); err != nil {
 			return err

@@ -20,10 +20,8 @@ func machines(count int) []*cluster.Node {
 	for i := range nodes {
 		nodes[i] = &cluster.Node{
 			ID: cluster.NodeID(fmt.Sprint("node", i)), Name: fmt.Sprint("n", i), Condition: cluster.Alive, State: cluster.Active,
-			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Ours: true},
-				Models: []cluster.Model{{Name: "m", Digest: "d"}},
-			},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Ours: true},
+			Models: []cluster.Model{{Name: "m", Digest: "d"}},
 		}
 	}
 	return nodes

@@ -204,13 +204,11 @@ var withoutQuorum = map[cluster.FaultClass]string{
 // newFinding returns a finding with the class's usual severity. The model may be "". Without a scope, the fault is about the whole cluster.
 func newFinding(class cluster.FaultClass, model string, machines []cluster.Affected, scope ...string) *finding {
 	f := &finding{
-		Incident: cluster.Incident{
-			ID:       incidentID(class, scope...),
-			Class:    class,
-			Severity: vocabulary[class].severity,
-			Machines: machines,
-			Models:   []string{},
-		},
+		ID:       incidentID(class, scope...),
+		Class:    class,
+		Severity: vocabulary[class].severity,
+		Machines: machines,
+		Models:   []string{},
 		mustLast: 2 * time.Second,
 	}
 

@@ -37,10 +37,8 @@ func newWorld(names ...string) *world {
 	for _, name := range names {
 		w.nodes = append(w.nodes, &cluster.Node{
 			ID: cluster.NodeID("id-" + name), Name: name, Condition: cluster.Alive, State: cluster.Active, Role: cluster.Voter, Boot: 1,
-			EngineState: cluster.EngineState{
-				Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.33", Condition: cluster.EngineReady},
-				Models: []cluster.Model{{Name: "shared", Digest: digest}, {Name: "of-" + name, Digest: strings.Repeat("b", 64)}},
-			}, PeerAddrs: map[cluster.NodeID][]string{},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.33", Condition: cluster.EngineReady},
+			Models: []cluster.Model{{Name: "shared", Digest: digest}, {Name: "of-" + name, Digest: strings.Repeat("b", 64)}}, PeerAddrs: map[cluster.NodeID][]string{},
 		})
 	}
 	return w

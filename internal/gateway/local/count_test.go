@@ -59,11 +59,9 @@ func (e *renderer) visit(t *testing.T, route, name, fields string) *visit {
 	held := cluster.Model{Name: name}
 	return &visit{
 		e: engines, ctx: t.Context(), held: held, model: engines.modelOf(held), need: window.Need{Freedom: window.MayGrow},
-		Call: Call{
-			HTTP: httptest.NewRequest("POST", route, nil), Fields: &read, Body: body, Memory: unlimited{}, Length: Length{Most: body.Len()},
-			Request: &cluster.Request{
-				Path: route, Model: name, PromptBytes: read.Prompt.Bytes, Images: read.Prompt.Images, ImageBytes: read.Prompt.ImageBytes,
-			},
+		HTTP: httptest.NewRequest("POST", route, nil), Fields: &read, Body: body, Memory: unlimited{}, Length: Length{Most: body.Len()},
+		Request: &cluster.Request{
+			Path: route, Model: name, PromptBytes: read.Prompt.Bytes, Images: read.Prompt.Images, ImageBytes: read.Prompt.ImageBytes,
 		},
 	}
 }

@@ -14,10 +14,10 @@ import (
 // Ollama lists a model for a moment after it has responded to the unload.
 func TestAModelThatIsBeingUnloadedIsNotInUse(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		node := &cluster.Node{EngineState: cluster.EngineState{
+		node := &cluster.Node{
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 			Models: []cluster.Model{{Name: "m:latest", Digest: "1"}},
-		}}
+		}
 		e := New(window.Config{}, Deps{})
 		usesAfterLook := func(expiresIn time.Duration) int {
 			node.Loaded = []cluster.Loaded{{Name: "m:latest", ExpiresAt: time.Now().Add(expiresIn)}}

@@ -143,7 +143,7 @@ func (v *visit) details() *modelDetails {
 	}
 	// If the engine does not tell, assuming the usual levels of thinking does less harm than a truncated prompt.
 	if s == nil {
-		return &modelDetails{Model: native.Model{Thinks: v.held.Thinks}}
+		return &modelDetails{Thinks: v.held.Thinks}
 	}
 
 	v.e.mu.Lock()
@@ -160,7 +160,7 @@ func (v *visit) fetchDetails(name string) (*modelDetails, error) {
 		return nil, err
 	}
 
-	s := &modelDetails{Model: native.Model{Thinks: facts.Thinks, Thinking: facts.Thinking}}
+	s := &modelDetails{Thinks: facts.Thinks, Thinking: facts.Thinking}
 	s.addsBOS = facts.BOS != "" || lacksVocabulary
 	for line := range strings.SplitSeq(gjson.GetBytes(text, "parameters").Str, "\n") {
 		if value, ok := strings.CutPrefix(line, "num_ctx "); ok {

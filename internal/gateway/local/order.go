@@ -196,13 +196,14 @@ func (v *visit) arriveUnordered() error {
 	for {
 		v.e.mu.Lock()
 		hasOtherOptions := v.options != v.e.state.Status(v.call.Key, time.Now()).Options
-		answer := v.e.step(residency.Arrived{Call: v.call, Round: residency.Round{
+		answer := v.e.step(residency.Arrived{
+			Call:          v.call,
 			Window:        v.Request.NumCtx,
 			Options:       v.options,
 			Unordered:     true,
 			MayReload:     hasOtherOptions || hasOtherWindow,
 			EvictionCause: v.evictionCause(window.Plan{}, time.Now()),
-		}})
+		})
 		retry := v.e.retry
 		v.e.mu.Unlock()
 

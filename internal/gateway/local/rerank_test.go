@@ -46,10 +46,10 @@ func newRerankingOllama(serverDefault time.Duration) *rerankingOllama {
 }
 
 func (o *rerankingOllama) list() {
-	o.node = &cluster.Node{EngineState: cluster.EngineState{
+	o.node = &cluster.Node{
 		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Emulated: dialect.RerankRoutes},
 		Models: []cluster.Model{{Name: "m:latest", Digest: "1", Reranker: string(rerank.ByLogprobs)}},
-	}}
+	}
 	if o.keepAlive > 0 {
 		o.node.Loaded = []cluster.Loaded{{Name: "m:latest", Digest: "1", ExpiresAt: time.Now().Add(o.keepAlive)}}
 	}

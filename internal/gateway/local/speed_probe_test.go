@@ -13,7 +13,7 @@ import (
 
 // While Ollama loads the owner's model, its list is empty and its GPU idle. A load that it queues meanwhile may evict that model.
 func TestABackgroundLoadIsRefusedWhileTheOwnerMayBeLoadingAModel(t *testing.T) {
-	self := &cluster.Node{EngineState: cluster.EngineState{Engine: &cluster.Engine{}, Spare: cluster.IsSpare}}
+	self := &cluster.Node{Engine: &cluster.Engine{}, Spare: cluster.IsSpare}
 	fields, err := dialect.ReadRequest(dialect.GenerateRoute, []byte(`{"model":"m"}`))
 	if err != nil {
 		t.Fatal(err)

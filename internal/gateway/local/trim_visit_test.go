@@ -26,7 +26,7 @@ type overflow struct {
 func (o overflow) trim(t *testing.T) string {
 	t.Helper()
 	v := new(renderer).visit(t, o.route, "m", o.fields)
-	v.target = (&cluster.Node{EngineState: cluster.EngineState{Engine: &cluster.Engine{Version: o.version}}}).Main()
+	v.target = (&cluster.Node{Engine: &cluster.Engine{Version: o.version}}).Main()
 	v.model.Default = o.usual
 	v.loads = 1 // it has loaded the grown window
 	v.tokens = v.Body.Len() / 4

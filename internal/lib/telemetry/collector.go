@@ -66,8 +66,7 @@ func (c *collector) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpan
 			return cause
 		}
 		// A url.Error quotes the URL, whose path may be a secret.
-		var urlErr *url.Error
-		if errors.As(err, &urlErr) {
+		if urlErr, ok := errors.AsType[*url.Error](err); ok {
 			return urlErr.Err
 		}
 		return err

@@ -161,7 +161,7 @@ func (m *Meter) update(id cluster.NodeID, change func(*link)) {
 
 	l := m.links[id]
 	if l == nil || !l.isOnPath(path, relay, ends) {
-		l = &link{Link: cluster.Link{Path: path, Relay: relay, Far: path == cluster.Relayed}, ends: ends}
+		l = &link{Path: path, Relay: relay, Far: path == cluster.Relayed, ends: ends}
 		m.links[id] = l
 	}
 

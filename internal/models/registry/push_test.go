@@ -31,7 +31,7 @@ func receive(t *testing.T, b *bubble, s *source) *pushed {
 	t.Helper()
 	p := &pushed{source: s}
 	var err error
-	p.receipt, err = b.Receive(s.model(), manifest.Wanted{Blob: manifest.Blob{Digest: s.digest(), Size: int64(len(s.data))}, To: &p.got})
+	p.receipt, err = b.Receive(s.model(), manifest.Wanted{Digest: s.digest(), Size: int64(len(s.data)), To: &p.got})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -158,7 +158,7 @@ func TestAFailedPushEndsItsFollowersWithTheCause(t *testing.T) {
 	}
 	t.Run("a full disk", func(t *testing.T) {
 		inBubble(t, nil, nil, func(t *testing.T, b *bubble) {
-			p, err := b.Receive(s.model(), manifest.Wanted{Blob: manifest.Blob{Digest: s.digest(), Size: 1000}, To: full{}})
+			p, err := b.Receive(s.model(), manifest.Wanted{Digest: s.digest(), Size: 1000, To: full{}})
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -7,7 +7,7 @@ import (
 )
 
 func ethernet(name string, addrs ...string) nic {
-	n := nic{Interface: net.Interface{Name: name, Flags: net.FlagUp | net.FlagRunning, HardwareAddr: make([]byte, 6)}}
+	n := nic{Name: name, Flags: net.FlagUp | net.FlagRunning, HardwareAddr: make([]byte, 6)}
 	for _, a := range addrs {
 		n.addrs = append(n.addrs, netip.MustParsePrefix(a))
 	}

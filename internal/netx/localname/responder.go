@@ -256,7 +256,7 @@ func (r *responder) withdraw() *dns.Msg {
 }
 
 func response(answer []dns.RR) *dns.Msg {
-	return &dns.Msg{MsgHdr: dns.MsgHdr{Response: true, Authoritative: true}, Compress: true, Answer: answer}
+	return &dns.Msg{Response: true, Authoritative: true, Compress: true, Answer: answer}
 }
 
 // records returns an A or AAAA record of Name for each address, with a TTL of the given seconds.

@@ -272,7 +272,7 @@ func TestAnEmptyViewAndZeroValuesPlanNothingAndDoNotPanic(t *testing.T) {
 	if got, _, err := placement.Choose(placement.Config{}, placement.Input{View: &cluster.View{}}, want(cluster.EveryNode), 0, nil); len(got) != 0 || err == nil || strings.HasSuffix(err.Error(), ":") {
 		t.Errorf("chosen %v, error %v", got, err)
 	}
-	expect(t, input(want(1), &cluster.Node{}, &cluster.Node{ID: "b", EngineState: cluster.EngineState{Engine: &cluster.Engine{}}}))
+	expect(t, input(want(1), &cluster.Node{}, &cluster.Node{ID: "b", Engine: &cluster.Engine{}}))
 	in := input(cluster.Desired{Name: "M"}, node("a"), node("b", with("")))
 	expect(t, in)
 }

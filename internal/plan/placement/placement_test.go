@@ -30,8 +30,8 @@ type change func(*cluster.Node)
 func node(id string, changes ...change) *cluster.Node {
 	n := &cluster.Node{
 		ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active, Labels: map[string]string{},
-		EngineState: cluster.EngineState{Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady}},
-		Machine:     cluster.Machine{Memory: cluster.Memory{Total: 64 * gb, Free: 60 * gb}, DiskFree: 500 * gb},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
+		Memory: cluster.Memory{Total: 64 * gb, Free: 60 * gb}, DiskFree: 500 * gb,
 	}
 	for _, c := range changes {
 		c(n)

@@ -5,7 +5,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest/sched"
 )
 
@@ -243,7 +242,7 @@ func (w *world) readList() Listed {
 }
 
 func entryOf(model string, window int, expiresAt time.Time) Entry {
-	return Entry{Key: model, Loaded: cluster.Loaded{Name: model, ContextLength: window, ExpiresAt: expiresAt}}
+	return Entry{Key: model, Name: model, ContextLength: window, ExpiresAt: expiresAt}
 }
 
 // refresh delivers a new list. Lists do not overtake each other.
