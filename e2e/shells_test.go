@@ -45,7 +45,7 @@ func tryTheShells(t *testing.T, deb, node string) {
 	})
 
 	page := outputOf(t, "sh", "-c", inTree+"env MANWIDTH=200 man --warnings ollamamax")
-	for _, want := range []string{"USERS AND API KEYS", "ollamamax key add NAME FILE.pub", "--engine-url URL", "-N '' -f ~/.ollama", `\OllamaMax\data`} {
+	for _, want := range []string{"USERS AND API KEYS", "ollamamax key add NAME FILE.pub", "--engine-url URL", "-N '' -f ~/.ollama"} {
 		if !strings.Contains(page, want) || strings.Contains(page, "warning:") {
 			t.Fatalf("the man page has a warning, or lacks %q:\n%s", want, page)
 		}

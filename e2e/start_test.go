@@ -51,6 +51,14 @@ func newHome(t *testing.T, names ...string) *home {
 		}
 		h.connect(name, m.pid, i+1)
 	}
+
+	// A link gets its IPv6 address a second or two after it is up. Chromium takes that for a change of network, and aborts its requests.
+	for _, m := range h.machines {
+		eventually(t, m.name+" has all its addresses", func() bool {
+			addresses := outputOf(t, "nsenter", "-t", m.pid, "-n", "ip", "address", "show", "dev", "eth0")
+			return strings.Contains(addresses, "state UP") && !strings.Contains(addresses, "tentative")
+		})
+	}
 	return h
 }
 

@@ -61,7 +61,7 @@ func surfaceOf(t *testing.T) surface {
 
 var (
 	helpCommands = regexp.MustCompile(`(?m)^[A-Z][\w ]+:\n((?:  [a-z]+ +[A-Z].*\n)+)`) // a title, and a line for each command
-	helpFlag     = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)( \S+)?  `)
+	helpFlag     = regexp.MustCompile(`(?m)^  (?:(-\w), |    )(--[\w-]+)(?:\[=true\|false\])?( \S+)?  `)
 )
 
 // addCommands adds a command with its flags, and the commands below it.

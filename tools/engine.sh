@@ -103,7 +103,8 @@ build_ollama() {
 	number=$(go list -C "$module" -m -f '{{.Version}}' github.com/ollama/ollama)
 	say "building ollama $number (a minute or two)"
 	# Its C code is SQLite and bindings, which compute nothing for a model. Optimizing them would take longer than all the rest.
-	CGO_ENABLED=1 CGO_CFLAGS=-O0 go build -C "$module" -ldflags "-s -w -X github.com/ollama/ollama/version.Version=${number#v}" \
+	# It uses nothing of the C++ library, which the tests' small Debian lacks.
+	CGO_ENABLED=1 CGO_CFLAGS=-O0 CGO_LDFLAGS=-Wl,--as-needed go build -C "$module" -ldflags "-s -w -X github.com/ollama/ollama/version.Version=${number#v}" \
 		-o "$work/$program" github.com/ollama/ollama || fail "ollama $number did not build (above)"
 	mv "$work/$program" "$engine/bin/$program"
 	version="ollama ${number#v}, built"

@@ -340,6 +340,9 @@ async function restore(page, file) {
 
 /** @type {(page: Page, phone: Page) => Promise<void>} */
 async function saveAndRemove(page, phone) {
+  // The settings above the button arrive later, and move it. A click is lost if that happens between its press and its release.
+  await sees(page, 'Advanced cluster settings')
+  await sees(page, 'more settings')
   const [download] = await Promise.all([page.waitForEvent('download'), click(page, 'Download backup')])
   await download.saveAs('backup.json')
   await go(page, 'Access')

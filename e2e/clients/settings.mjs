@@ -117,7 +117,8 @@ async function eachTypeHasItsControl() {
 
   await page.getByText('Advanced cluster settings').click()
   await click('Edit Largest request body')
-  await expect(input('Largest request body')).toHaveValue('128')
+  await expect(input('Largest request body')).toHaveValue('1')
+  await input('Largest request body').fill('128')
   await input('Unit').selectOption('B')
   await click('Save', dialog)
   await sees('at least 1024', dialog)

@@ -1,9 +1,9 @@
 package access
 
 import (
-	"net"
 	"net/http"
 	"net/netip"
+	"net/url"
 	"slices"
 	"strings"
 
@@ -67,18 +67,25 @@ func (c GuardConfig) trustedModeHint(r *http.Request, management bool, need clus
 // fromBrowser reports whether a request may come from a web page. A page cannot hide all of these signs:
 //   - Browsers send Origin with every method except GET and HEAD.
 //   - They send Sec-Fetch-Site to loopback addresses and over HTTPS.
-//   - They send Accept-Language everywhere. So does fetch in Node.js, but with Sec-Fetch-Mode, which no browser sends without
-//     Sec-Fetch-Site.
+//   - They send Accept-Language everywhere. So does fetch in Node.js: see isNodeFetch.
 //   - Old browsers lack the first two, but a form or an image cannot change the User-Agent. PowerShell also calls itself Mozilla.
 func fromBrowser(r *http.Request) bool {
 	has := func(header string) bool { return len(r.Header[header]) > 0 }
 	if has("Origin") || has("Sec-Fetch-Site") {
 		return true
 	}
-	if has("Accept-Language") && !has("Sec-Fetch-Mode") && !loopbackHost(r.Host) {
+	if has("Accept-Language") && !isNodeFetch(r) && !loopbackHost(r.Host) {
 		return true
 	}
 	return strings.HasPrefix(r.UserAgent(), "Mozilla/") && !strings.Contains(r.UserAgent(), "PowerShell/")
+}
+
+// isNodeFetch reports whether a request without Origin and Sec-Fetch-Site comes from fetch in Node.js, and cannot come from a page.
+// No browser sends only Sec-Fetch-Mode, but Node.js 26 leaves that out over plain HTTP. A page can forge the rest of such a request only
+// for its own origin, which means for a name that it has rebound, and never for an IP address.
+func isNodeFetch(r *http.Request) bool {
+	_, err := netip.ParseAddr(hostOf(r.Host))
+	return len(r.Header["Sec-Fetch-Mode"]) > 0 || (err == nil && r.Header.Get("Accept-Language") == "*")
 }
 
 // fromThisMachine reports whether a request comes from this machine, and not from another machine through a proxy.
@@ -101,14 +108,12 @@ func throughProxy(r *http.Request) bool {
 	return !r.ProtoAtLeast(1, 1) || slices.ContainsFunc([]string{"X-Forwarded-For", "X-Real-Ip", "Forwarded", "Via"}, has)
 }
 
+// hostOf returns a Host without its port, and without the brackets of an IPv6 address.
+func hostOf(hostport string) string { return (&url.URL{Host: hostport}).Hostname() }
+
 // loopbackHost reports whether a Host is localhost or a loopback address.
 func loopbackHost(hostport string) bool {
-	host, _, err := net.SplitHostPort(hostport)
-	if err != nil {
-		// The Host has no port, but an IPv6 address is still in brackets.
-		host = strings.TrimSuffix(strings.TrimPrefix(hostport, "["), "]")
-	}
-
+	host := hostOf(hostport)
 	if strings.EqualFold(host, "localhost") {
 		return true
 	}

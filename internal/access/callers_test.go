@@ -68,6 +68,7 @@ func TestWhatProgramsMayDoWithoutAKey(t *testing.T) {
 		"a proxy":                 {visitor{here, "localhost", map[string]string{"X-Forwarded-For": "192.0.2.1"}}, true, everybody, administrator},
 		"a name of the internet":  {visitor{here, "evil.example", nil}, true, everybody, everybody},
 		"here, the network is in": {visitor{here, "localhost", nil}, false, everybody, administrator},
+		"Node.js 26 on the LAN":   {visitor{network, "192.168.1.2:11435", map[string]string{"Accept-Language": "*"}}, false, everybody, operator},
 		"a removed machine":       {visitor{network, "localhost", nil}, false, everybody, operator},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -102,6 +103,8 @@ func TestHostilePagesGetNothingFromTrust(t *testing.T) {
 		"a page on another port":       {here, "localhost:11435", map[string]string{"Origin": "http://localhost:3000"}},
 		"a rebound name":               {here, "evil.local", map[string]string{"Origin": "http://evil.local"}},
 		"a rebound name, disguised":    {here, "evil.local", map[string]string{"Accept-Language": "*", "User-Agent": "curl/8"}},
+		"rebound, posing as Node.js":   {network, "evil.example", map[string]string{"Accept-Language": "*", "User-Agent": "node"}},
+		"an image at an address":       {network, "192.168.1.2:11435", map[string]string{"Accept-Language": "*", "User-Agent": firefox}},
 		"rebound in the network":       {network, "evil.example", map[string]string{"Accept-Language": "", "User-Agent": "curl/8"}},
 	} {
 		for _, loopback := range []bool{true, false} {

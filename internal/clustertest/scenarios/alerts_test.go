@@ -203,7 +203,7 @@ func TestACrashOnAPCThatIsOnIsANoticeWithoutAnAlert(t *testing.T) {
 		nodes[1].Kill()
 		time.Sleep(time.Minute)
 		faults := expect(t, 200, nodes[0].Ask("GET", "/api/v1/faults", "")).Body
-		if !strings.Contains(faults, "OllamaMax crashed or was killed there") || len(h.got()) > 0 {
+		if !strings.Contains(faults, "The machine is on, but OllamaMax is not running there") || len(h.got()) > 0 {
 			t.Errorf("the webhook got %v; faults: %s", h.got(), faults)
 		}
 	})
