@@ -62,9 +62,11 @@ func (a *messageAggregator) add(data []byte, _ Event) {
 	case "message_delta":
 		a.delta.merge(e.delta)
 
-		// Ollama repeats all counts here, in the order that they have in its bodies.
-		if a.fromOllama() && member(e.usage, "input_tokens") != nil {
+		// Ollama repeats all counts here, in the order that they have in its bodies. Its first figure is only an estimate, so it does not
+		// stand in for a missing count.
+		if a.fromOllama() {
 			a.usage = nil
+			a.usage.merge([]byte(`{"input_tokens":0}`))
 		}
 		a.usage.merge(e.usage)
 	}

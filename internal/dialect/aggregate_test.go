@@ -107,3 +107,20 @@ func TestWhatAnAggregatorHoldsOfASenselessStreamIsBounded(t *testing.T) {
 		}
 	}
 }
+
+func TestOllamasFirstEstimateDoesNotStandInForAMissingCount(t *testing.T) {
+	const stream = `event: message_start
+data: {"type":"message_start","message":{"id":"msg_1","type":"message","role":"assistant","content":[],"usage":{"input_tokens":42}}}
+
+event: message_delta
+data: {"type":"message_delta","delta":{"stop_reason":"end_turn"},"usage":{"output_tokens":0}}
+
+event: message_stop
+data: {"type":"message_stop"}
+
+`
+	body := aggregate(t, Messages, []byte(stream))
+	if want := `"usage":{"input_tokens":0,"output_tokens":0}`; !strings.Contains(string(body), want) {
+		t.Errorf("the body lacks %s: %s", want, body)
+	}
+}
