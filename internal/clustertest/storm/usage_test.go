@@ -67,7 +67,7 @@ func (s *storm) totalCost(c *client, allowed leeway) (least, most tally) {
 // cost returns the least and the most that may be booked for a request. They are equal for most complete responses.
 func (s *storm) cost(x *exchange, allowed leeway) (least, most tally) {
 	const estimatedCall = 10 // tokens
-	most = tally{1, len(x.request.body()), max(x.limit, s.plan.model.length) + estimatedCall}
+	most = tally{1, len(x.request.body()), max(x.limit, s.plan.model.length) + max(x.calls, 1)*estimatedCall}
 	got, _ := x.read(x.request) // checkResponses reports the error
 	if !got.succeeded() {
 		return tally{}, most
