@@ -41,6 +41,14 @@ type npmClients struct {
 
 func newNPMClients(t *testing.T) *npmClients {
 	t.Helper()
+	dir := copyScripts(t, clientsDir(t))
+	// The scripts do not see the user's own settings, such as a key or a proxy.
+	return &npmClients{dir, map[string]string{"PATH": os.Getenv("PATH"), "HOME": dir}}
+}
+
+// copyScripts returns a new folder with the scripts in e2e/clients, and a link to the packages that are installed in another folder.
+func copyScripts(t *testing.T, packages string) string {
+	t.Helper()
 	dir := t.TempDir()
 	scripts, err := filepath.Glob("clients/*.mjs")
 	if err != nil || len(scripts) == 0 {
@@ -55,11 +63,10 @@ func newNPMClients(t *testing.T) *npmClients {
 			t.Fatal(err)
 		}
 	}
-	if err := os.Symlink(filepath.Join(clientsDir(t), "node_modules"), filepath.Join(dir, "node_modules")); err != nil {
+	if err := os.Symlink(filepath.Join(packages, "node_modules"), filepath.Join(dir, "node_modules")); err != nil {
 		t.Fatal(err)
 	}
-	// The scripts do not see the user's own settings, such as a key or a proxy.
-	return &npmClients{dir, map[string]string{"PATH": os.Getenv("PATH"), "HOME": dir}}
+	return dir
 }
 
 var passedFailed = regexp.MustCompile(`(?s)\S pass (\d+)\n.*\S fail (\d+)\n`)

@@ -52,9 +52,10 @@ func TestFieldAgentsFinishTheirTaskWhileMachinesDie(t *testing.T) {
 				}
 				dead.revive(t, shop)
 			}
-			// Agents also finish if they get an error and ask again. That is not meant here.
-			if cut := metric(t, shop.entry, "ollamamax_answers_cut_total"); cut > 0 {
-				t.Errorf("%v answers ended with an error", cut)
+			// Agents also finish if they get an error and ask again. That is only right after a whole call, because the other machine
+			// makes a different one.
+			if cut := metric(t, shop.entry, "ollamamax_answers_cut_total"); int(cut) > shop.deathsAfterACall() {
+				t.Errorf("%v answers ended with an error, and %d machines died after a call", cut, shop.deathsAfterACall())
 			}
 		})
 	}
@@ -111,10 +112,11 @@ type workshop struct {
 	testCluster
 	entry *member
 
-	mu    sync.Mutex
-	next  *death // nil when it has happened
-	dead  *worker
-	where string
+	mu        sync.Mutex
+	next      *death // nil when it has happened
+	dead      *worker
+	where     string
+	afterCall int
 }
 
 // worker is a machine of a workshop that has the model.
@@ -210,6 +212,13 @@ func (s *workshop) outcome() (*worker, string) {
 	return s.dead, s.where
 }
 
+// deathsAfterACall counts the machines that died in a turn in which they had generated a whole call.
+func (s *workshop) deathsAfterACall() int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.afterCall
+}
+
 // runner answers what the Ollama of a machine asks of a llama-server.
 func (s *workshop) runner(at *worker) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
@@ -253,6 +262,9 @@ func (s *workshop) diesNow(at *worker, turn int, tokens []string, written int) b
 	at.kill()
 	<-at.ollama.exited
 	s.next, s.dead = nil, at
+	if slices.Contains(tokens[:written], "</tool_call>") {
+		s.afterCall++
+	}
 	last := tokens[max(0, written-2):written]
 	s.where = fmt.Sprintf("%s died in turn %d after %d of %d tokens, the last ones %q", at.name, turn+1, written, len(tokens), last)
 	return true

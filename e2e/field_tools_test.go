@@ -96,20 +96,17 @@ func (b *toolBench) browserUser(t *testing.T) toolUser {
 // runScript runs a script in e2e/clients with the packages that are installed in a folder, and returns its output.
 func runScript(t *testing.T, script, packages string, variables ...string) string {
 	t.Helper()
-	source, err := os.ReadFile(filepath.Join("clients", script))
-	if err != nil {
-		t.Fatal(err)
-	}
+	file := filepath.Join(copyScripts(t, packages), script)
 	node, err := exec.LookPath("node")
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Minute)
 	defer cancel()
-	command := slices.Concat(emptyEnvironment(t, t.TempDir()), variables, []string{"TMPDIR=" + os.TempDir(), "env", "-C", packages, node, "--input-type=module"})
+	command := slices.Concat(emptyEnvironment(t, t.TempDir()), variables, []string{"TMPDIR=" + os.TempDir(), node, file})
 	program := exec.CommandContext(ctx, "env", command...)
 	var problems lockedBuffer
-	program.Stdin, program.Stderr, program.WaitDelay = bytes.NewReader(source), &problems, 10*time.Second
+	program.Stderr, program.WaitDelay = &problems, 10*time.Second
 	output, err := program.Output()
 	if err != nil {
 		t.Errorf("%s: %v\n%s", script, err, &problems)
