@@ -372,14 +372,16 @@ func TestAProgramThatUsesOllamaDirectlyCausesFewReloads(t *testing.T) {
 	for name, program := range map[string]struct {
 		options string
 		ahead   time.Duration // of the long prompt
+		takes   time.Duration // to generate a response
 	}{
-		"in turns":                   {`{}`, 20 * time.Second},
-		"while it loads":             {`{}`, 3 * time.Second},
-		"in turns, with its num_ctx": {`{"num_ctx":8192}`, 20 * time.Second},
+		"in turns":                   {`{}`, 20 * time.Second, time.Second},
+		"while it loads":             {`{}`, 3 * time.Second, time.Second},
+		"while it loads, briefly":    {`{}`, 3 * time.Second, 330 * time.Millisecond},
+		"in turns, with its num_ctx": {`{"num_ctx":8192}`, 20 * time.Second, time.Second},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				a := c.Start(1, truncating, tokenGap(time.Second))[0]
+				a := c.Start(1, truncating, tokenGap(program.takes))[0]
 				for i := range 8 {
 					var direct sync.WaitGroup
 					direct.Go(func() { askDirectly(t, a, "/api/generate", `{"model":"m","prompt":"a","options":`+program.options+`}`) })

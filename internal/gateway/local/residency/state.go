@@ -63,14 +63,18 @@ func (s *State) do(a Action) { s.actions = append(s.actions, a) }
 
 // needsTick reports whether something may have to be done for a runner even if no other event arrives.
 func (s *State) needsTick(r *runner) bool {
-	return r.firstIn(waiting) != nil || r.pending != nil || r.changed > s.listed
+	return r.firstIn(waiting) != nil || r.pending != nil || r.changed > s.listed || r.isRegrowing()
 }
+
+// isRegrowing reports whether a call loads a grown window again. Another program may have replaced that window, and still be ahead of
+// the call in Ollama's queue. The list then shows its runner only for the length of its response.
+func (r *runner) isRegrowing() bool { return r.Grown > 0 && r.isLoading() }
 
 func (Tick) apply(s *State, now time.Time) {
 	s.tickIsDue = false
 	s.do(Retry{})
 
-	needsList := func(r *runner) bool { return r.changed > s.listed || s.isDue(r, now) }
+	needsList := func(r *runner) bool { return r.changed > s.listed || s.isDue(r, now) || r.isRegrowing() }
 	if slices.ContainsFunc(s.runners, needsList) {
 		s.do(List{})
 	}
