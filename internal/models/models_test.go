@@ -152,6 +152,8 @@ func TestNamedNodesSetTheNumberOfReplicas(t *testing.T) {
 			if diff := cmp.Diff(step.want, got); diff != "" {
 				t.Errorf("%s: %s", step.name, diff)
 			}
+			// While a desired replica is missing, a named node would take its place and add none.
+			until(t, "b has the second replica", func() bool { return g.view("a").Holds("b", "mine", got.Digest) })
 		}
 		nodes[3].stop()
 		if _, err := nodes[1].Place(t.Context(), cluster.Place{Model: "mine", Also: []cluster.NodeID{"d"}}); err == nil || !strings.Contains(err.Error(), "cannot add a replica on d: is unreachable") {
