@@ -20,14 +20,14 @@ const readers = {
     /** @type {{content: string | null, tool_calls?: any[]}} */
     const message = answer.choices[0].message;
     const Calls = (message.tool_calls ?? []).map((c) => ({ ID: c.id, Name: c.function.name, Arguments: JSON.parse(c.function.arguments) }));
-    return { Text: message.content ?? "", Calls, Output: answer.usage.completion_tokens };
+    return { Text: message.content ?? "", Calls, Output: answer.usage?.completion_tokens };
   },
   "/v1/responses": async (options) => {
     const answer = await new OpenAI(options).responses.stream({ model: "m", input: "" }).finalResponse();
     if (answer.error) throw new Error(answer.error.message);
     const Text = ofType(answer.output, "message").map((m) => m.content[0].text).join("");
     const Calls = ofType(answer.output, "function_call").map((c) => ({ ID: c.call_id, Name: c.name, Arguments: JSON.parse(c.arguments) }));
-    return { Text, Calls, Output: answer.usage.output_tokens };
+    return { Text, Calls, Output: answer.usage?.output_tokens };
   },
   "/v1/messages": async (options) => {
     const answer = await new Anthropic(options).messages.stream({ model: "m", max_tokens: 1, messages: [] }).finalMessage();
