@@ -63,8 +63,11 @@ func (s *State) do(a Action) { s.actions = append(s.actions, a) }
 
 // needsTick reports whether something may have to be done for a runner even if no other event arrives.
 func (s *State) needsTick(r *runner) bool {
-	return r.firstIn(waiting) != nil || r.pending != nil || r.changed > s.listed || r.isRegrowing()
+	return r.firstIn(waiting) != nil || r.pending != nil || s.awaitsList(r)
 }
+
+// awaitsList reports whether the next list may tell something new about a runner's window.
+func (s *State) awaitsList(r *runner) bool { return r.changed > s.listed || r.isRegrowing() }
 
 // isRegrowing reports whether a call loads a grown window again. Another program may have replaced that window, and still be ahead of
 // the call in Ollama's queue. The list then shows its runner only for the length of its response.
@@ -74,7 +77,7 @@ func (Tick) apply(s *State, now time.Time) {
 	s.tickIsDue = false
 	s.do(Retry{})
 
-	needsList := func(r *runner) bool { return r.changed > s.listed || s.isDue(r, now) || r.isRegrowing() }
+	needsList := func(r *runner) bool { return s.awaitsList(r) || s.isDue(r, now) }
 	if slices.ContainsFunc(s.runners, needsList) {
 		s.do(List{})
 	}
