@@ -105,6 +105,9 @@ func simulate(t *testing.T, test func(t *testing.T)) {
 // newGroup must be called inside simulate.
 func newGroup(t *testing.T, ids ...cluster.NodeID) *group {
 	t.Helper()
+	// This runs last. net/http lingers on a connection whose request it did not read to the end, even after its server has closed.
+	t.Cleanup(func() { time.Sleep(time.Second) })
+
 	g := &group{t: t, mesh: mesh.NewMemory(), registryDir: t.TempDir(), cfg: Default(), members: map[cluster.NodeID]*member{}}
 	g.registry = registrytest.New(g.registryDir)
 	g.host = memnet.New().AddHost("all")
