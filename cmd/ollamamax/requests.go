@@ -127,7 +127,7 @@ func printExplanation(w *tabwriter.Writer, e cluster.Explanation) {
 			estimate = durationText(d)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\t%s\n", engineText(c.Node, c.Engine), modelState, c.Busy, c.Slots,
-			contextText(c.Context, c.MaxContext)+usualText(c), estimate, c.Why)
+			contextText(c.Context, c.MaxContext), estimate, c.Why)
 	}
 	printConversations(w, e.Conversations)
 }
@@ -143,14 +143,6 @@ func contextText(tokens, maxTokens int) string {
 		return fmt.Sprint(tokens)
 	}
 	return "-"
-}
-
-// usualText names the window that the model's next load takes, because it has needed that one last time.
-func usualText(c cluster.Candidate) string {
-	if c.UsualContext == 0 || c.Loaded {
-		return ""
-	}
-	return fmt.Sprintf(" (usually %d)", c.UsualContext)
 }
 
 func printConversations(w *tabwriter.Writer, conversations []cluster.Conversation) {

@@ -16,8 +16,10 @@ type Lease struct {
 	// Several gateways share a node, so its slots may all be taken when the request arrives. MayBeRefused lets the node then refuse
 	// the request, which goes back to its place in the queue.
 	MayBeRefused bool
-	// WaitsInEngine asks the node to let the request wait inside the engine instead, because it has session affinity to that node.
+	// WaitsInEngine asks the node to let the request wait inside the engine instead, for session affinity or for its model's turn.
 	WaitsInEngine bool
+	// Urgency tells the node how long the request can wait for another model's turn.
+	Urgency Urgency
 	// Detour is set if the scheduler has its own reason to send the request there, such as measuring the engine's speed.
 	Detour Detour
 	// Overflow is nil unless the request may have to wait inside the engine, and may go to a fallback provider instead.

@@ -327,10 +327,6 @@ schedule:
   # With false, the node neither sends nor accepts them. Default true.
   background_work: true
 
-  # slices lets two programs that loop over models that do not fit together take turns of several requests each, which saves loads.
-  # With false, no request is held for that. Default true.
-  slices: true
-
   # weights are the nodes' weights, by node name, for the weighted policy. Default 1. A node with weight 0 gets no new
   # requests, but may still resume an interrupted response.
   weights: {}
@@ -361,8 +357,8 @@ context:
   enabled: true
 
   # max is the largest context window to grow to, in tokens. It never lowers Ollama's default or a request's num_ctx.
-  # Default 65536.
-  max: 65536
+  # Default 0: 65536, and more for a prompt that needs it, as far as the window fits into a discrete GPU's free VRAM.
+  max: 0
 
   # models replaces max for single models, such as {"qwen3:8b": 131072}. With 0, a model's context window never grows.
   # Default none.

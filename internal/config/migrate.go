@@ -4,19 +4,28 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/goccy/go-yaml/ast"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models"
 )
 
 // This file keeps the promise that a file which an earlier release has printed or written still starts a node.
 
 // retired are the settings of earlier releases that have no effect any more. Never remove one from this list.
-var retired = []string{"gateway.retry.hedge", "gateway.stall.first_floor", "gateway.stall.first_ceiling", "schedule.ceiling"}
+var retired = []string{
+	"gateway.retry.hedge", "gateway.stall.first_floor", "gateway.stall.first_ceiling", "schedule.ceiling", "schedule.slices",
+}
+
+// WithoutRetired returns the cluster's settings without those that an earlier release has stored, and that have no effect any more.
+func WithoutRetired(all cluster.Settings) cluster.Settings {
+	return slices.DeleteFunc(slices.Clone(all), func(s cluster.Setting) bool { return slices.Contains(retired, s.Name) })
+}
 
 // minNanoseconds is the smallest duration without a unit that is read as nanoseconds, as earlier releases read all of them.
 // Smaller numbers are seconds. As nanoseconds it is 10 ms, and as seconds it would be 116 days.

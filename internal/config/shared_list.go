@@ -22,7 +22,7 @@ var (
 	// sharedDefaults are set for all nodes, but may well differ on some.
 	sharedDefaults = []string{
 		"context", "gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",
-		"gateway.timeouts.read", "gateway.timeouts.write", "schedule.background_work", "schedule.slices",
+		"gateway.timeouts.read", "gateway.timeouts.write", "schedule.background_work",
 	}
 	// sharedPerNode are set for one node at a time.
 	sharedPerNode = []string{"schedule.availability", "node.labels", "node.always_on", "sleep.wake"}
@@ -124,6 +124,10 @@ func FindShared(s cluster.Setting) (info Shared, key string, err error) {
 
 // notSharedError explains why the cluster cannot store a setting of this name.
 func notSharedError(name string) error {
+	if slices.Contains(retired, name) {
+		return fmt.Errorf("%s no longer has any effect, so there is nothing to change", name)
+	}
+
 	// The name is followed through the sections. Below a map any name is valid, and below a single value none is.
 	v := reflect.ValueOf(Config{})
 	for part := range strings.SplitSeq(name, ".") {

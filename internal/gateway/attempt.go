@@ -149,6 +149,7 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 	adapted := g.withEngineModelName(a.target, req).withoutSlowSeed(a.target.Engine)
 	c := g.call(ctx, a.x, adapted)
 	c.Parked = a.park
+	c.Urgency = a.urgency()
 	if c.Detour == "" {
 		c.Detour = a.lease.Detour
 	}

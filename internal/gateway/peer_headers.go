@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
@@ -35,6 +36,23 @@ const (
 
 // fullHeader marks a refusal for lack of a slot. Its value is the number of used slots and of all slots, such as 4/4.
 const fullHeader = "X-Ollamamax-Full"
+
+const (
+	// urgencyHeader carries a cluster.Urgency to the engine's node.
+	urgencyHeader = "X-Ollamamax-Urgency"
+	urgencyFormat = "%d %d"
+)
+
+// urgency returns what the entry node's scheduler has said about the request. An invalid header counts as none.
+func (a *attempt) urgency() (u cluster.Urgency) {
+	if !a.x.isFromPeer {
+		return a.lease.Urgency
+	}
+	if _, err := fmt.Sscanf(a.x.r.Header.Get(urgencyHeader), urgencyFormat, &u.Priority, &u.Sooner); err != nil {
+		return cluster.Urgency{}
+	}
+	return u
+}
 
 // parkedStatus comes before the response, and tells the entry node that the request waits for its model to be reloaded.
 const parkedStatus = http.StatusProcessing

@@ -60,13 +60,15 @@ func (o *offer) reloadsFor(r *cluster.Claim) bool {
 	context := stats.loadedContext()
 	defaultContext, _ := stats.defaultContext(o.model)
 
-	// A node that chooses the windows lets a prompt use a larger one than it asks for, except for an embedding.
+	// A node that chooses the windows lets a prompt use a larger one than it asks for, except for an embedding, and for a prompt that
+	// exceeds its own num_ctx.
 	isEmbedding := r.LongestInput != 0
 	if o.nodeChoosesWindow() && !isEmbedding {
 		needsOtherRunner := stats.runnerKnown && stats.runner != r.Runner
 		asked := cmp.Or(r.NumCtx, defaultContext)
 		windowTooSmall := context > 0 && context < min(asked, cmp.Or(o.model.Trained(), asked))
-		return needsOtherRunner || windowTooSmall
+		needsNamedWindow := r.NumCtx > 0 && context > r.NumCtx && r.Tokens(guessBytes) >= r.NumCtx
+		return needsOtherRunner || windowTooSmall || needsNamedWindow
 	}
 
 	// Only an Ollama gets options that can cause a reload.

@@ -61,6 +61,9 @@ func (s *Scheduler) Slots() string {
 		if jobs := engine.pausable(nil); jobs > 0 {
 			report = appendEntry(report, engine.id.Name, pausableSuffix, jobs)
 		}
+		if priority, isAwaited := engine.awaitedLoad(); isAwaited {
+			report = appendEntry(report, engine.id.Name, awaitedLoadSuffix, int(priority-cluster.Low))
+		}
 		for _, stats := range engine.models {
 			if stats.isLoaded(now) {
 				loaded = append(loaded, stats)
@@ -151,6 +154,12 @@ func findDigest(report, digest string) (value int, found bool) {
 func (engine *engineState) applyReport(report string, now time.Time) {
 	jobs, _ := findEntry(report, engine.id.Name, pausableSuffix)
 	engine.foreignPausable = max(jobs-engine.pausable(nil), 0)
+
+	engine.reportedLoad = nil
+	if priority, isAwaited := findEntry(report, engine.id.Name, awaitedLoadSuffix); isAwaited {
+		engine.reportedLoad = new(cluster.Low + cluster.Priority(priority))
+	}
+
 	for _, stats := range engine.models {
 		engine.applyModelEntry(report, stats, now)
 		reportedFull := stats.reported && stats.busy+stats.others >= stats.limit

@@ -29,12 +29,13 @@ type bounds struct {
 	smallestMissed   int // the smallest window that has spilled or failed to load, or unbounded
 	smallestFailed   int // the smallest window that has failed to load, or unbounded
 	ceiling          int // no window beyond this is tried, not even with a partial offload
+	possible         int // the same without context.max
 	advertised       int // the context length that clients are told
 }
 
 // bounds starts from the estimate and the settings, corrects them by what earlier loads have shown, and then applies the
 // limits of the memory.
-func (f *Facts) bounds() bounds {
+func (f *Facts) bounds(n Need) bounds {
 	b := bounds{
 		cost:           f.Cost.corrected(f.Samples),
 		expected:       unbounded,
@@ -46,7 +47,7 @@ func (f *Facts) bounds() bounds {
 		inVRAM = b.cost.tokensIn(float64(f.Memory.usableVRAM()))
 		b.expected = inVRAM
 	}
-	allowed := min(f.Setting, f.Trained)
+	allowed := f.Trained
 	pinned := f.Memory.Pinned
 
 	for _, s := range f.Samples {
@@ -79,7 +80,7 @@ func (f *Facts) bounds() bounds {
 	}
 
 	// If the model spills even with the default window, a spill is no reason to avoid a larger one.
-	b.alwaysSpills = b.largestFitted == 0 && b.expected < f.baseline()
+	b.alwaysSpills = b.largestFitted == 0 && b.expected < f.baseline() && !f.mayFitSmaller(n, b.smallestMissed)
 	if b.alwaysSpills {
 		b.expected = unbounded
 		b.smallestMissed = unbounded
@@ -93,10 +94,19 @@ func (f *Facts) bounds() bounds {
 	inFreeRAM := max(f.largestWithin(b.cost, f.Memory.All.Free), inVRAM)
 	inAllRAM := max(f.largestWithin(b.cost, f.Memory.All.Total), inVRAM)
 	besidePinned := f.limitBesidePins(b.cost)
-	b.ceiling = min(allowed, inFreeRAM, besidePinned)
+	b.possible = min(allowed, inFreeRAM, besidePinned)
+	b.ceiling = min(b.possible, f.Setting)
 
-	b.advertised = f.advertisedWithin(&b, min(allowed, inAllRAM, besidePinned))
+	b.advertised = f.advertisedWithin(&b, min(allowed, inAllRAM, besidePinned, f.Setting))
 	return b
+}
+
+// mayFitSmaller reports whether the window that a growing prompt needs may stay on the GPU, although a larger one has spilled. If a token
+// costs more than its estimate, that spill makes the weights seem too large for any window. So only a load can tell.
+func (f *Facts) mayFitSmaller(n Need, smallestSpilled int) bool {
+	needed := max(n.smallest(), f.baseline())
+	estimateAllows := f.Memory.HasUnknownVRAM() || needed <= f.Cost.tokensIn(float64(f.Memory.usableVRAM()))
+	return n.Freedom == MayGrow && needed < smallestSpilled && estimateAllows
 }
 
 // advertisedWithin returns the context length that clients are told. limit follows from the settings, the RAM and the pinned models.

@@ -1,6 +1,7 @@
 package window
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,7 +16,7 @@ type Config struct {
 	// Default true.
 	Enabled bool `yaml:"enabled"`
 	// Max is the largest context window to grow to, in tokens. It never lowers Ollama's default or a request's num_ctx.
-	// Default 65536.
+	// Default 0: 65536, and more for a prompt that needs it, as far as the window fits into a discrete GPU's free VRAM.
 	Max int `yaml:"max"`
 	// Models replaces max for single models, such as {"qwen3:8b": 131072}. With 0, a model's context window never grows.
 	// Default none.
@@ -23,15 +24,18 @@ type Config struct {
 }
 
 // Default returns the defaults.
-func Default() Config { return Config{Enabled: true, Max: 65536} }
+func Default() Config { return Config{Enabled: true} }
+
+// defaultMax stands in for a Max of 0.
+const defaultMax = 65536
 
 // largestSetting bounds the settings, in tokens.
 const largestSetting = 1 << 24
 
 // Validate returns an error for the operator if the configuration is invalid.
 func (c Config) Validate() error {
-	if c.Max < 1 || c.Max > largestSetting {
-		return fmt.Errorf("context.max is %d: use 1 to %d tokens, such as 65536, or set context.enabled: false", c.Max, largestSetting)
+	if c.Max < 0 || c.Max > largestSetting {
+		return fmt.Errorf("context.max is %d: use 1 to %d tokens, such as 65536, or 0 to set no maximum", c.Max, largestSetting)
 	}
 
 	seen := map[string]string{}
@@ -59,22 +63,23 @@ func (c Config) Canonical() Config {
 	return c
 }
 
-// MaxFor returns the largest window that a model may grow to. The configuration must be canonical.
-func (c Config) MaxFor(held cluster.Model) int {
-	if tokens, set := c.Models[cluster.CanonicalModel(held.Name)]; set {
-		return tokens
+// MaxFor returns the largest window that a model may grow to, and whether somebody has set that. The configuration must be canonical.
+func (c Config) MaxFor(held cluster.Model) (tokens int, isSet bool) {
+	if tokens, isSet := c.Models[cluster.CanonicalModel(held.Name)]; isSet {
+		return tokens, true
 	}
-	return c.Max
+	return cmp.Or(c.Max, defaultMax), c.Max > 0
 }
 
 // LimitOf returns what keeps a model's window from growing beyond its MaxContext. trained is the model's own context length.
 // The configuration must be canonical.
 func (c Config) LimitOf(held cluster.Model, trained int) cluster.Cause {
 	_, hasOwnMax := c.Models[cluster.CanonicalModel(held.Name)]
+	most, _ := c.MaxFor(held)
 	switch {
 	case held.MaxContext >= trained:
 		return cluster.CauseModelsContext
-	case held.MaxContext < c.MaxFor(held):
+	case held.MaxContext < most:
 		return cluster.CauseLacksMemory
 	case hasOwnMax:
 		return cluster.CauseContextModels

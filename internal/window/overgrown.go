@@ -34,5 +34,5 @@ func (f *Facts) FitsInstead(l cluster.Loaded, asked int) int {
 	}
 
 	// The estimate from the free VRAM may be lower, and a limit that still spills would be no remedy.
-	return max(min(fits, f.bounds().expected), asked)
+	return max(min(fits, f.bounds(Need{}).expected), asked)
 }

@@ -39,6 +39,8 @@ type household struct {
 	models  []enginetest.Model
 	days    [days][]activity
 
+	hasLaptop bool // the last session of each activity enters at a second node, which has no models
+
 	numCtx int    // what people's requests for the main model name, or 0
 	pinned string // the model for which the front end sends keep_alive -1, or ""
 }
@@ -59,6 +61,7 @@ func drawHousehold(seed uint64, k kind) *household {
 		h.days[day] = habits.drawDay()
 	}
 	h.applyKind(kindDice)
+	h.hasLaptop = newDice(seed, 3).oneIn(5)
 	return h
 }
 

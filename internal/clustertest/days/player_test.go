@@ -108,7 +108,8 @@ func (p *player) playActivity(a activity) {
 	}
 
 	var sessions sync.WaitGroup
-	for _, s := range a.sessions {
+	for i, s := range a.sessions {
+		s.onLaptop = p.household.hasLaptop && i == len(a.sessions)-1
 		sessions.Go(func() { p.playSession(a.habit, s) })
 	}
 	sessions.Wait()
@@ -151,6 +152,7 @@ func (p *player) complete(of habit, s session, r request) {
 	}
 
 	c := p.household.encode(s, r)
+	c.fromLaptop = s.onLaptop
 	for _, timeout := range timeouts {
 		a := p.send(c, timeout)
 		p.record(of, s, r, a)
@@ -182,7 +184,7 @@ func (p *player) send(c call, timeout time.Duration) attempt {
 	defer cancel()
 
 	began := time.Now()
-	resp := p.side.post(ctx, c.path, c.body)
+	resp := p.side.post(ctx, c)
 	resp.Took = time.Since(began)
 	return attempt{Response: resp, timedOut: ctx.Err() != nil}
 }

@@ -203,8 +203,8 @@ func (pc *realPC) engines() []ollama { return []ollama{pc} }
 var responseLength = regexp.MustCompile(`WORDS=\d+`)
 
 // post also tells the scripted runner that the response has no tool call.
-func (pc *realPC) post(ctx context.Context, path, body string) clustertest.Response {
-	return pc.ask(ctx, http.MethodPost, path, responseLength.ReplaceAllString(body, "$0 CALL=0"))
+func (pc *realPC) post(ctx context.Context, c call) clustertest.Response {
+	return pc.ask(ctx, http.MethodPost, c.path, responseLength.ReplaceAllString(c.body, "$0 CALL=0"))
 }
 
 func (pc *realPC) passNight() { pc.t.Fatal("a real PC plays only one day") }

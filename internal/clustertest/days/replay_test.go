@@ -48,6 +48,7 @@ func TestTheFakeLoadsAsOftenAsARealOllama(t *testing.T) {
 	var alone, throughNode []*replay
 	for i := range *replayedSeeds {
 		h := drawHousehold(*firstReplayed+i, basic)
+		h.hasLaptop = false
 		h.cutIdleTime()
 		h.limitWork(t)
 		alone = append(alone, &replay{name: fmt.Sprint(h.seed, "-alone"), household: h, window: h.windowsByHand()[0]})

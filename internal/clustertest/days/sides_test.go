@@ -24,7 +24,7 @@ const night = 7 * time.Hour
 type side interface {
 	// engines returns the Ollama of each machine. The clients and the games are on the first.
 	engines() []ollama
-	post(ctx context.Context, path, body string) clustertest.Response
+	post(ctx context.Context, c call) clustertest.Response
 	passNight()
 }
 
@@ -56,6 +56,9 @@ func playThroughNode(t *testing.T, h *household, trace io.Writer) (costs [days]c
 			c.Add(h.slowMachine)
 		case fastSecond:
 			c.Add(h.fastMachine)
+		}
+		if h.hasLaptop {
+			c.Add(laptop)
 		}
 
 		c.AwaitSettled()
@@ -107,6 +110,9 @@ func (h *household) fastMachine(s *clustertest.Setup) {
 	}
 }
 
+// laptop is only an entry node.
+func laptop(s *clustertest.Setup) { s.Engine.Models = []enginetest.Model{{Name: "unrelated"}} }
+
 // takeVRAM gives the desktop its VRAM, and a game as much of its own as is free. On a Mac, they use the RAM that is left to the CPU.
 func (h *household) takeVRAM(engine ollama, game int64) {
 	if h.kind != unifiedMemory {
@@ -118,9 +124,9 @@ type ollamaAlone struct{ engine ollama }
 
 func (o ollamaAlone) engines() []ollama { return []ollama{o.engine} }
 
-func (o ollamaAlone) post(ctx context.Context, path, body string) clustertest.Response {
+func (o ollamaAlone) post(ctx context.Context, c call) clustertest.Response {
 	w := httptest.NewRecorder()
-	o.engine.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, path, strings.NewReader(body)))
+	o.engine.ServeHTTP(w, httptest.NewRequestWithContext(ctx, http.MethodPost, c.path, strings.NewReader(c.body)))
 	return clustertest.Response{Status: w.Code, Body: w.Body.String()}
 }
 
@@ -138,8 +144,12 @@ func (all nodes) engines() (engines []ollama) {
 	return engines
 }
 
-func (all nodes) post(ctx context.Context, path, body string) clustertest.Response {
-	return all[0].AskContext(ctx, http.MethodPost, path, body)
+func (all nodes) post(ctx context.Context, c call) clustertest.Response {
+	entry := all[0]
+	if c.fromLaptop {
+		entry = all[len(all)-1]
+	}
+	return entry.AskContext(ctx, http.MethodPost, c.path, c.body)
 }
 
 func (all nodes) passNight() {
@@ -160,6 +170,7 @@ func (all nodes) passNight() {
 // unloadAll unloads the models as a shutdown does, even a pinned one.
 func unloadAll(engine ollama) {
 	for _, model := range []string{mainModel, secondModel, taskModel, embedder} {
-		ollamaAlone{engine}.post(context.Background(), "/api/generate", fmt.Sprintf(`{"model":%q,"keep_alive":0}`, model))
+		unload := call{path: "/api/generate", body: fmt.Sprintf(`{"model":%q,"keep_alive":0}`, model)}
+		ollamaAlone{engine}.post(context.Background(), unload)
 	}
 }

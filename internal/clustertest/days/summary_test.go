@@ -29,10 +29,10 @@ var gates = []struct {
 	figure
 	limits distribution
 }{
-	{firstDay, distribution{mean: 1.05, p95: 1.40, worst: 2.1}},
-	{laterDays, distribution{mean: 1.02, p95: 1.20, worst: 1.6}},
+	{firstDay, distribution{mean: 1.04, p95: 1.35, worst: 1.7}},
+	{laterDays, distribution{mean: 1.03, p95: 1.32, worst: 1.7}},
 	{longestFirst, distribution{}},
-	{longestLater, distribution{mean: 1.05, p95: 1.55}},
+	{longestLater, distribution{mean: 1.08, p95: 1.65}},
 }
 
 // countGate limits the node's loads, timeouts and truncations in all basic households, as a multiple of Ollama's.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/dialect/native"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -111,6 +112,42 @@ func (v *visit) checkText(plan window.Plan, text rawjson.Pieces, out *outgoing) 
 	}
 	out.mustFit = false
 	return nil
+}
+
+// checkNumCtx returns errAgain if the plan has a larger window than the client has named, and the prompt does not fit the named one.
+// The estimate of its length is not enough for that, because a token can have one byte or ten.
+func (v *visit) checkNumCtx(plan window.Plan) error {
+	named := v.need.NumCtx
+	if named == 0 || plan.Tokens <= named || !v.generates() || v.lacksPrompt() || v.boundFromSize() < named {
+		return nil
+	}
+
+	// A prompt that cannot be counted runs in the named window too.
+	if !v.fitsNumCtx(plan) {
+		v.need.Prompt = max(v.need.Prompt, named)
+		return errAgain
+	}
+	return nil
+}
+
+// fitsNumCtx reports whether the prompt fits the window that its client has named. It is counted in the plan's larger window, of which
+// padding takes the rest.
+func (v *visit) fitsNumCtx(plan window.Plan) bool {
+	giveBack, err := v.Memory.Borrow(int64(copiesToCount * v.Body.Len()))
+	if err != nil {
+		return false
+	}
+	defer giveBack()
+
+	v.e.tell(residency.Prepares{Call: v.call})
+	text := v.render(plan, v.Request.Path, inWindow(forRendering(v.text()), plan, true))
+	if text == nil {
+		return false
+	}
+
+	text = append(text, padding(plan.Tokens-v.need.NumCtx+v.Request.Images*tokensPerImage))
+	fit, _ := v.testFit(plan, text)
+	return fit == fits
 }
 
 // forOneToken returns a body that generates next to nothing, and leaves the model loaded.

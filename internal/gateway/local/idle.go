@@ -30,6 +30,7 @@ func (v *visit) awaitIdle(plan window.Plan) {
 
 	v.e.mu.Lock()
 	tokens := v.presentWindow(v.e.state.Status(v.model.key, began))
+	v.claimant.awaitsIdle = plan.Evicts
 	v.e.mu.Unlock()
 
 	isIdle := true

@@ -95,7 +95,7 @@ func (v *visit) trackPrompt(isRestored bool) *checkpoint.Place {
 // mayHavePrefix reports whether nothing would come between a prefix and its prompt, not even an unload. The caller holds the lock.
 func (v *visit) mayHavePrefix(runner residency.Status) bool {
 	staysLoaded := !v.unloadsAtOnce && v.keepAlive() != residency.AtOnce
-	hasOtherCalls := slices.ContainsFunc(v.e.vramUsers, func(user *vramUser) bool { return user != v.vramUser })
+	hasOtherCalls := slices.ContainsFunc(v.e.claimants, func(user *claimant) bool { return user != &v.claimant })
 	isAlone := !hasOtherCalls && time.Since(runner.PromptedAt) > othersPause
 	isClients := !v.own && !v.SpeedProbe && !v.SelfTest
 	return staysLoaded && isAlone && isClients

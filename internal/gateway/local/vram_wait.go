@@ -8,37 +8,32 @@ import (
 	"sync"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Ollama evicts a model only when its responses have ended. It does not say that a load waits for this, and reports the wait as load
 // time. So the node infers it from the models' sizes.
 
-// vramUser is a call whose model needs memory until the call ends.
-type vramUser struct{ held cluster.Model }
-
 // runAndReportVRAMWait is run, and tells the caller while the call's load waits for the responses of other models.
 func (v *visit) runAndReportVRAMWait() (*http.Response, error) {
-	held, _ := v.target.Model(v.Request.Key())
-	if !v.goesToMainOllama() || !runsHere(v.Request.Key(), held) || v.unloads() {
+	if v.claimant.arrivedAt.IsZero() {
 		return v.run()
 	}
 
-	v.vramUser = &vramUser{held}
-	v.e.mu.Lock()
-	v.e.vramUsers = append(v.e.vramUsers, v.vramUser)
-	v.e.mu.Unlock()
-
 	stop := v.watchVRAMWait()
 	defer stop()
-	return v.run()
+	resp, err := v.run()
+
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	v.claimant.hasResponse = true
+	return resp, err
 }
 
 // watchVRAMWait calls WaitsForVRAM when a wait begins and ends. stop ends the wait, and returns after the last such call.
 func (v *visit) watchVRAMWait() (stop func()) {
 	const checkEvery = 250 * time.Millisecond
-	if v.WaitsForVRAM == nil || !v.e.lacksVRAM(v.vramUser) {
+	if v.WaitsForVRAM == nil || !v.e.lacksVRAM(&v.claimant) {
 		return func() {}
 	}
 
@@ -48,7 +43,7 @@ func (v *visit) watchVRAMWait() (stop func()) {
 	watcher.Go(func() {
 		defer v.WaitsForVRAM(false)
 		for periodic.Sleep(ctx, checkEvery) {
-			if !v.e.lacksVRAM(v.vramUser) {
+			if !v.e.lacksVRAM(&v.claimant) {
 				return
 			}
 		}
@@ -61,7 +56,7 @@ func (v *visit) watchVRAMWait() (stop func()) {
 }
 
 // lacksVRAM reports whether a call's model is not loaded, and is not expected to fit beside the models of earlier calls.
-func (e *Engines) lacksVRAM(user *vramUser) bool {
+func (e *Engines) lacksVRAM(user *claimant) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
@@ -73,7 +68,7 @@ func (e *Engines) lacksVRAM(user *vramUser) bool {
 
 	var inUse int64
 	counted := map[string]bool{key: true}
-	for _, earlier := range e.vramUsers[:slices.Index(e.vramUsers, user)] {
+	for _, earlier := range e.claimants[:slices.Index(e.claimants, user)] {
 		if other := keyOf(earlier.held); !counted[other] {
 			counted[other] = true
 			loaded, _ := loadedIn(t, other)

@@ -27,13 +27,15 @@ export const common = {
     label: 'Download limit per second', control: zeroMeans('no limit', size),
     help: 'All downloads from registries share this limit, also those that are running. 0 means no limit.',
   },
-  'context.max': { label: 'Largest context window', control: contextWindow },
+  'context.max': {
+    label: 'Largest context window', control: zeroMeans('automatic', contextWindow),
+    help: '0 means automatic: up to 65,536 tokens, and more for a prompt that needs it and fits into the free VRAM.',
+  },
   'schedule.aliases': {
     label: 'Model aliases', control: plainText, entry: { noun: 'alias', key: 'Alias', value: 'Models' },
     help: 'An alias is another name for a model. If you list several models, separated by commas, the first available one is used.',
   },
   'schedule.background_work': { label: 'Speed probes and background loads', control: onOff },
-  'schedule.slices': { label: 'Time slices for models that do not fit together', control: onOff },
   'access.limits.person': {
     label: 'Rate limits and quotas per user', control: limits,
     help: 'These limits apply to each user, across all of that user’s API keys.',

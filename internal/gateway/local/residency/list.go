@@ -61,6 +61,7 @@ func (s *State) noteAbsence(r *runner, now time.Time) {
 
 	r.ExpiresAt = time.Time{}
 	r.absentAt = now
+	r.busySince = time.Time{}
 }
 
 // isGoneForGood reports whether a runner has expired, or would have by now. Until then, its Grown shows which window was evicted.

@@ -1,0 +1,119 @@
+package local
+
+import (
+	"context"
+	"os"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// Ollama evicts only an idle model, and sends requests for a loaded model past all others. So a model keeps the GPU while its requests
+// overlap, which saves loads. That is its turn. With Ollama alone, a job that never ends therefore starves every other model.
+//
+// This file ends a turn once it has kept a load waiting for too long: the busy model's next calls wait here until it is idle. Ollama then
+// evicts it if it has to. If it does not, the calls go on after a second, so nothing has to predict an eviction.
+
+// claimant is a call whose model needs memory in the main Ollama until the call ends. Engines.mu guards it.
+type claimant struct {
+	cluster.Urgency
+	held      cluster.Model
+	options   runnerChoice
+	arrivedAt time.Time
+
+	isHeld      bool // it waits in awaitTurn
+	awaitsIdle  bool // it waits for other models' responses before it grows its window
+	hasResponse bool
+}
+
+// runnerChoice has the options of a call for which Ollama reloads a model.
+type runnerChoice struct {
+	hash   uint64
+	numCtx int
+}
+
+// claimMemory adds the call to Engines.claimants if it needs memory, and waits until it may use its model.
+func (v *visit) claimMemory() error {
+	held, _ := v.target.Model(v.Request.Key())
+	if !v.goesToMainOllama() || !runsHere(v.Request.Key(), held) || v.unloads() {
+		return nil
+	}
+
+	options := runnerChoice{hash: v.Request.Runner, numCtx: v.Request.NumCtx}
+	v.claimant = claimant{Urgency: v.Urgency, held: held, options: options, arrivedAt: time.Now()}
+	v.e.mu.Lock()
+	v.e.claimants = append(v.e.claimants, &v.claimant)
+	v.e.mu.Unlock()
+
+	// A call that is already admitted counts as a use of its model, which could then never become idle.
+	if v.isAdmitted {
+		return nil
+	}
+	return v.awaitTurn()
+}
+
+// awaitTurn waits while the turn of the call's model is over.
+func (v *visit) awaitTurn() error {
+	for v.e.holds(&v.claimant) {
+		if !periodic.Sleep(v.ctx, residency.IdleLag) {
+			return context.Cause(v.ctx)
+		}
+		v.report.Fit.Loading += residency.IdleLag
+	}
+	return nil
+}
+
+// holds updates c.isHeld, and returns it. It takes the lock.
+func (e *Engines) holds(c *claimant) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	now := time.Now()
+	turnBegan := e.state.Status(keyOf(c.held), now).BusySince
+	c.isHeld = !turnBegan.IsZero() && e.isTurnOver(c, turnBegan, now)
+	return c.isHeld
+}
+
+// isTurnOver reports whether an earlier call has waited long enough for its load, so that c must not pass it.
+func (e *Engines) isTurnOver(c *claimant, turnBegan, now time.Time) bool {
+	// A load cannot begin while an even earlier response runs, so until that has ended, passing it costs little.
+	isBehindResponse := false
+	for _, earlier := range e.claimants[:slices.Index(e.claimants, c)] {
+		if earlier.sharesWeights(c) && earlier.options == c.options {
+			isBehindResponse = isBehindResponse || !earlier.isHeld
+			continue
+		}
+
+		isDue := earlier.Priority > c.Priority || (!isBehindResponse && earlier.isOverdue(turnBegan, now))
+		if isDue && e.awaitsMemory(earlier, c) {
+			return true
+		}
+	}
+	return false
+}
+
+func (c *claimant) sharesWeights(other *claimant) bool { return keyOf(c.held) == keyOf(other.held) }
+
+// isOverdue reports whether the call has let a model's requests pass for long enough. It does not wait for a turn that was already long
+// when it arrived. Otherwise a client that gives up early and retries would never be served.
+func (c *claimant) isOverdue(turnBegan, now time.Time) bool {
+	passedFor := min(now.Sub(c.arrivedAt), now.Sub(turnBegan))
+	return passedFor >= cluster.LongestTurn-c.Sooner || (os.Getenv("X_NOFRESH") == "" && c.arrivedAt.Sub(turnBegan) >= cluster.LongestTurn)
+}
+
+// awaitsMemory reports whether a call may be waiting for the runner that another one would use.
+func (e *Engines) awaitsMemory(waiter, user *claimant) bool {
+	_, isLoaded := loadedIn(e.main(), keyOf(waiter.held))
+	return !waiter.hasResponse && (!isLoaded || waiter.awaitsIdle || waiter.sharesWeights(user))
+}
+
+// hasRival reports whether calls with other options use the weights of the call's model. The caller holds the lock.
+func (v *visit) hasRival() bool {
+	c := &v.claimant
+	return slices.ContainsFunc(v.e.claimants, func(other *claimant) bool {
+		return !other.isHeld && other.sharesWeights(c) && other.options != c.options
+	})
+}
