@@ -89,3 +89,14 @@ func TestAStoredValueThatIsNowRefusedStillAppliesWithAWarning(t *testing.T) {
 		t.Errorf("context.max is %d, and %v are ignored", c.Context.Max, c.Ignored)
 	}
 }
+
+func TestARetiredValueThatTheClusterHasStoredIsIgnored(t *testing.T) {
+	stored := cluster.Settings{{Name: "schedule.slices", Value: "false"}, {Name: "context.max", Value: "8k"}}
+	c := Default().WithShared(stored)
+	if err := CheckShared(stored); err != nil || len(c.Ignored) > 0 || c.Context.Max != 8192 {
+		t.Errorf("got %v, the complaints %v and a context.max of %d; want only that value", err, c.Ignored, c.Context.Max)
+	}
+	if _, _, err := FindShared(stored[0]); err == nil || !strings.Contains(err.Error(), "no longer has any effect") {
+		t.Errorf("got %v for setting it again, want an error that says why", err)
+	}
+}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
@@ -38,6 +39,7 @@ func (n *Node) newLocal() *local.Engines {
 		Changed:         n.invalidateView,
 		WokeAt:          func() time.Time { return n.presence.WokeAt() },
 		Publish:         n.publishView,
+		ContextLength:   n.contextLength,
 		HasOtherClients: n.hasOtherClients,
 		MayBeLoading:    n.mayBeLoading,
 	})
@@ -89,6 +91,14 @@ func (n *Node) hasOtherClients(ctx context.Context) bool {
 
 	connected, err := n.engine.UsedDirectly(ctx)
 	return connected || err != nil
+}
+
+// contextLength returns the OLLAMA_CONTEXT_LENGTH of an Ollama on this machine, or 0.
+func (n *Node) contextLength(ctx context.Context) int {
+	if n.computer.simulated() {
+		return 0
+	}
+	return runner.ContextLength(ctx)
 }
 
 // mayBeLoading reports whether another program may be loading a model into the main engine.

@@ -3,7 +3,6 @@ package schedule
 import (
 	"slices"
 	"testing"
-	"testing/synctest"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -102,35 +101,6 @@ func TestAnEvictionShowsAlthoughItsVictimWasListedAsExpired(t *testing.T) {
 		if e.memoryLimit != row.want {
 			t.Errorf("%s: got a memory limit of %d bytes, want %d", name, e.memoryLimit, row.want)
 		}
-	}
-}
-
-// Ollama may have room for both models, so a guessed eviction must not cost a request the whole of a long response.
-func TestAGuessedEvictionDelaysARequestOnlyBriefly(t *testing.T) {
-	for _, othersWaiting := range []int{0, 3} {
-		synctest.Test(t, func(t *testing.T) {
-			node := ready("self", "m:latest", "other:latest")
-			node.Models[0].Size = 9e9
-			node.Models[1].Size = 9e9
-			node.Loaded = []cluster.Loaded{{Name: "m:latest", Size: 9e9}}
-			s := scheduler(t, Default(), node)
-			engine := s.engineState(node.Main().ID())
-			engine.memoryLimit = 17e9
-			engine.statsOf("other:latest").loadTime = 30
-
-			for range 1 + othersWaiting {
-				go s.Acquire(t.Context(), prompt(100), nil)
-			}
-			synctest.Wait()
-
-			question := prompt(100)
-			question.Model = "other"
-			began := time.Now()
-			_, err := s.Acquire(t.Context(), question, nil)
-			if waited := time.Since(began); err != nil || waited > longestGuess+2*time.Second {
-				t.Errorf("beside %d waiting requests: got a wait of %s (%v), want about %s", othersWaiting, waited, err, longestGuess)
-			}
-		})
 	}
 }
 

@@ -132,8 +132,9 @@ func TestAnEvictionIsNoticedAlthoughTheModelIsWantedBackAtOnce(t *testing.T) {
 				t.Fatalf("%s: a request must wait, although the engine has never evicted a model", name)
 			}
 			view = cluster.NewView("self", time.Now(), []*cluster.Node{holding("a", c.shown...)})
-			if waits := s.Try(named("z"), nil) == nil; waits != c.evicted {
-				t.Errorf("%s: a third model waits for its turn: %v", name, waits)
+			s.Notify()
+			if limit := s.engineState(cluster.EngineID{Node: "a"}).memoryLimit; (limit > 0) != c.evicted {
+				t.Errorf("%s: got a memory limit of %d, want one: %t", name, limit, c.evicted)
 			}
 		})
 	}

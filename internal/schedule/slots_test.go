@@ -90,7 +90,7 @@ func TestAWrongSecondSlotIsForgottenAlthoughTheEngineLoadsTheModelForEachRequest
 }
 
 func TestASlotIsReturnedOnce(t *testing.T) {
-	s := scheduler(t, Default(), slots(ready("a", "m"), 2))
+	s := scheduler(t, Default(), slots(loaded(ready("a", "m"), "m", 0), 2))
 	first, second := s.Try(prompt(1), nil), s.Try(prompt(1), nil)
 	if first == nil || second == nil || s.Try(prompt(1), nil) != nil {
 		t.Fatal("two slots were not leased exactly once")

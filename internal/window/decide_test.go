@@ -58,6 +58,8 @@ func doubted(f *Facts)                { f.DoubtsDefault = true }
 func beside(size int64) change {
 	return func(f *Facts) { f.Memory.Others, f.Memory.Busy = size*gib, size*gib }
 }
+func noMax(f *Facts)     { f.MayExceedSetting = true }
+func sliding(f *Facts)   { f.Cost.Unproven = 5 * f.Cost.PerToken }
 func promised(f *Facts)  { f.Promised = 65536 }
 func afterGame(f *Facts) { f.Age(f.Memory.VRAM, now) }
 func cameBack(f *Facts)  { f.GaveUpAt = now.Add(-10 * time.Minute) }
@@ -87,7 +89,8 @@ func prompt(tokens int) Need { return Need{Freedom: MayGrow, Prompt: tokens, Cou
 func afterMiss(tokens int) Need {
 	return Need{Freedom: MayGrow, Prompt: tokens, HasGrown: true, Misses: 1}
 }
-func numCtx(tokens int) Need { return Need{Freedom: MayShare, NumCtx: tokens, Prompt: 100} }
+func withTools(tokens int) Need { return Need{Freedom: MayGrow, Prompt: tokens, HasTools: true} }
+func numCtx(tokens int) Need    { return Need{Freedom: MayShare, NumCtx: tokens, Prompt: 100} }
 
 func TestDecide(t *testing.T) {
 	const sends, loads, refuses = "sends", "loads", "refuses"
@@ -124,6 +127,23 @@ func TestDecide(t *testing.T) {
 		{"one request grows it once", facts{loaded(21504, Fitted)}, Need{Freedom: MayGrow, Prompt: 20000, HasGrown: true}, 21504, sends, Shared},
 		{"a game has begun since it fitted", facts{fittedBeforeGame}, prompt(17000), 22528, loads, Grows},
 
+		{"a first prompt with tools", facts{dedicated, unloaded}, withTools(6000), 35840, loads, Grows},
+		{"a short one", facts{dedicated, unloaded}, withTools(100), 16384, loads, Grows},
+		{"one for a sliding window", facts{dedicated, unloaded, sliding}, withTools(6000), 11264, loads, Grows},
+		{"one on a Mac", facts{unloaded}, withTools(100), 4096, sends, AsAsked},
+		{"one for a loaded model", facts{dedicated}, withTools(100), 4096, sends, Shared},
+		{"one for a new model", facts{dedicated, unseen}, withTools(100), 0, sends, AsAsked},
+		{"one for a model that always spills", facts{dedicated, vram(4), restarted}, withTools(100), 0, sends, AsAsked},
+		{"a second growth that pins", facts{dedicated, loaded(8192, Fitted)}, Need{Freedom: MayGrow, Prompt: 9000, Pins: true}, 16384, loads, Grows},
+
+		{"beyond the default maximum", facts{dedicated, noMax}, prompt(68000), 131072, loads, Grows},
+		{"the same beside a model", facts{dedicated, noMax, beside(4)}, prompt(68000), 90112, loads, Grows},
+		{"one that leaves no room", facts{dedicated, noMax, beside(8)}, prompt(68000), 65536, loads, TooLong},
+		{"the same on a Mac", facts{noMax}, prompt(68000), 65536, loads, TooLong},
+		{"no window holds it", facts{dedicated, noMax}, prompt(140000), 65536, loads, TooLong},
+		{"its window has spilled", facts{dedicated, noMax, loaded(69632, Spilled), unloaded}, prompt(68000), 60416, loads, TooLong},
+		{"an agent that does not need more", facts{dedicated, noMax, unloaded}, withTools(50000), 65536, loads, Grows},
+
 		{"the estimate chooses the first try", facts{vram(8)}, prompt(9000), 14336, loads, Grows},
 		{"the estimate forbids no try", facts{vram(8)}, prompt(19000), 20480, loads, Grows},
 		{"such a try needs the exact length", facts{vram(8)}, Need{Freedom: MayGrow, Prompt: 19000}, 4096, sends, Counts},
@@ -156,6 +176,8 @@ func TestDecide(t *testing.T) {
 		{"a short one after a game", facts{loaded(27648, Spilled), afterGame}, prompt(100), 4096, loads, GoesBack},
 		{"a preload", slow, Need{Freedom: Any}, 32768, sends, Shared},
 
+		{"a prompt that exceeds its num_ctx", facts{loaded(8192, Fitted)}, Need{Freedom: MayShare, NumCtx: 2048, Prompt: 2048}, 2048, sends, AsAsked},
+		{"the same, rising", facts{loaded(10000, Fitted)}, Need{Freedom: MayShare, NumCtx: 10250, Prompt: 11000}, 10250, sends, AsAsked},
 		{"a smaller num_ctx", facts{loaded(8192, Fitted)}, numCtx(2048), 8192, sends, Shared},
 		{"a larger num_ctx", nil, numCtx(10000), 10000, sends, AsAsked},
 		{"a rising num_ctx", facts{loaded(10000, Fitted)}, numCtx(10250), 16384, loads, Rising},

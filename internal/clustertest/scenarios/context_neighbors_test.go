@@ -77,3 +77,11 @@ func TestAWindowThatEvictsAnIdleModelHoldsTheResponse(t *testing.T) {
 		}
 	})
 }
+
+// withEmbedder makes the other model an embedding model, which spills beside a window that fills the GPU.
+func withEmbedder(s *clustertest.Setup) {
+	s.Engine.Models[1] = enginetest.Model{Name: "other", Size: 600 << 20, PerToken: 1 << 10, Embedding: true}
+	s.Engine.FirstToken = 200 * time.Millisecond
+}
+
+const embedNote = `{"model":"other","input":"a note"}`

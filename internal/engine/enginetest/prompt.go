@@ -23,6 +23,7 @@ type request struct {
 type options struct {
 	NumPredict  *float64 `json:"num_predict"`
 	NumCtx      float64  `json:"num_ctx"`
+	NumBatch    float64  `json:"num_batch"` // another value reloads the model
 	Stop        []string `json:"stop"`
 	Temperature float64  `json:"temperature"`
 	Seed        *float64 `json:"seed"`

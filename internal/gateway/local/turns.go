@@ -2,7 +2,6 @@ package local
 
 import (
 	"context"
-	"os"
 	"slices"
 	"time"
 
@@ -101,7 +100,7 @@ func (c *claimant) sharesWeights(other *claimant) bool { return keyOf(c.held) ==
 // when it arrived. Otherwise a client that gives up early and retries would never be served.
 func (c *claimant) isOverdue(turnBegan, now time.Time) bool {
 	passedFor := min(now.Sub(c.arrivedAt), now.Sub(turnBegan))
-	return passedFor >= cluster.LongestTurn-c.Sooner || (os.Getenv("X_NOFRESH") == "" && c.arrivedAt.Sub(turnBegan) >= cluster.LongestTurn)
+	return passedFor >= cluster.LongestTurn-c.Sooner || c.arrivedAt.Sub(turnBegan) >= cluster.LongestTurn
 }
 
 // awaitsMemory reports whether a call may be waiting for the runner that another one would use.

@@ -1,10 +1,14 @@
 package local
 
 import (
+	"context"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
+
+// The node remembers a model's default window, which saves the load that would show it again. This file finds the signs that the owner
+// has raised that default, so that no window of the node's choice undercuts it.
 
 // noticesWakeWithin is how long after a suspend the engine may still look as it did before.
 const noticesWakeWithin = time.Minute
@@ -24,4 +28,20 @@ func (e *Engines) doubtDefaults(t cluster.Target, now time.Time) {
 	}
 	e.readyAt = now
 	e.wasStopped = false
+}
+
+// checkEnvironment doubts a default window from before Ollama's start if OLLAMA_CONTEXT_LENGTH is larger now.
+func (v *visit) checkEnvironment(ctx context.Context) {
+	m := v.model
+	v.e.mu.Lock()
+	isRemembered := m.Default == 0 && m.LastDefault > 0
+	v.e.mu.Unlock()
+	if !isRemembered {
+		return
+	}
+
+	tokens := v.e.deps.ContextLength(ctx)
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	m.isDoubtful = m.isDoubtful || min(tokens, m.trained) > m.LastDefault
 }
