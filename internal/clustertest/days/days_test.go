@@ -5,6 +5,8 @@
 // OLLAMA_CONTEXT_LENGTH that holds every prompt, as if its owner had known them in advance. That puts the node's first day at a
 // disadvantage. But one window for all models can also make Ollama alone spill, which lowers the mean, so read the tail and each habit too.
 //
+// In a fifth of the households, a second node is the entry for the last session of each activity.
+//
 // A seed does not fix the order of goroutines, so its figures differ a little from run to run.
 //
 // Start reading at compare, and then at drawHousehold. The gates are in summary_test.go, and replay_test.go checks the fake engine

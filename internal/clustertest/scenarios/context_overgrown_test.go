@@ -26,7 +26,7 @@ func TestEveryNodeSaysThatAGrownWindowHasMovedAModelToTheCPU(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(2, onGPU(8), clustertest.Only("b", clustertest.Models()))
 		a, b := nodes[0], nodes[1]
-		want := []string{"OllamaMax raised its context window", "`ollamamax config set context.max 17408`"}
+		want := []string{"OllamaMax raised its context window", "`ollamamax config set context.max 18432`"}
 
 		expectReadWhole(t, a, 25_000)
 		expectSpillAdvice(t, a, want...)

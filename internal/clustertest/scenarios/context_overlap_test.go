@@ -255,17 +255,17 @@ func TestAKeepAliveDoesNotReachABusyModelThatOllamaIsAboutToEvict(t *testing.T) 
 func TestAPromptThatSharesAWindowWhichCameAfterItsRefusalIsNotCalledTruncated(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		entry := c.Start(2, withFourSlots, loadsIn(20*time.Second), clustertest.Only("b", clustertest.Models("other")))[1]
-		const body = `{"model":"m","messages":[{"role":"user","content":%q}],"stream":false,"options":{"num_predict":1,"num_ctx":%d}}`
-		long := send(t, entry, "long", "/api/chat", fmt.Sprintf(body, strings.Repeat("word ", 3000), 2048))
+		const body = `{"model":"m","messages":[{"role":"user","content":%q}],"stream":false,"truncate":true,"options":{"num_predict":1%s}}`
+		long := send(t, entry, "long", "/api/chat", fmt.Sprintf(body, strings.Repeat("word ", 5000), ""))
 		time.Sleep(time.Second)
-		expect(t, 200, c.Node("a").Ask("POST", "/api/chat", fmt.Sprintf(body, "Hello", 8192)))
+		expect(t, 200, c.Node("a").Ask("POST", "/api/chat", fmt.Sprintf(body, "Hello", `,"num_ctx":8192`)))
 
 		r := expect(t, 200, long.wait())
 		read := decode[struct {
 			Tokens int `json:"prompt_eval_count"`
 		}](t, r)
-		if cut := r.Header.Get("X-Ollamamax-Cut"); read.Tokens < 3000 || cut != "" {
-			t.Errorf("the model has read %d tokens, and X-Ollamamax-Cut is %q; want all 3,000 and no header", read.Tokens, cut)
+		if cut := r.Header.Get("X-Ollamamax-Cut"); read.Tokens < 5000 || cut != "" {
+			t.Errorf("the model has read %d tokens, and X-Ollamamax-Cut is %q; want all 5,000 and no header", read.Tokens, cut)
 		}
 	})
 }

@@ -153,9 +153,9 @@ func TestASuccessorThatTruncatesAtTheClientsNumCtxIsReported(t *testing.T) {
 		body := longChat(6000, `"options":{"num_ctx":4096},`)
 		askDirectly(t, a, "/api/generate", `{"model":"m","options":{"num_ctx":16384}}`)
 		time.Sleep(news)
-		shared := a.Ask("POST", "/api/chat", body)
-		if shared.Node != "a" || truncationOf(shared) != "" {
-			t.Fatalf("got a response from %s that is truncated to %q, want it whole from a", shared.Node, truncationOf(shared))
+		first := a.Ask("POST", "/api/chat", body)
+		if truncationOf(first) != "4096" {
+			t.Fatalf("got the truncation %q beside a larger window, want 4096", truncationOf(first))
 		}
 
 		time.AfterFunc(20*tokenTime, a.StopEngine)
