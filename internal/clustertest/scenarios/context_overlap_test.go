@@ -171,7 +171,6 @@ func TestALargerWindowWaitsInTheNodeForAModelThatItWillEvict(t *testing.T) {
 		}
 		time.Sleep(10 * time.Minute)
 
-		// Without num_ctx, this load would take the usual window, and the long prompt would need no other.
 		expect(t, 200, a.Ask("POST", "/api/chat", longChat(100, `"stream":false,"options":{"num_predict":1,"num_ctx":4096},`)))
 		time.Sleep(news)
 		askOther(1)
