@@ -35,7 +35,7 @@ const largestSetting = 1 << 24
 // Validate returns an error for the operator if the configuration is invalid.
 func (c Config) Validate() error {
 	if c.Max < 0 || c.Max > largestSetting {
-		return fmt.Errorf("context.max is %d: use 1 to %d tokens, such as 65536, or 0 to set no maximum", c.Max, largestSetting)
+		return fmt.Errorf("context.max is %d: use 1 to %d tokens, such as 65536, or 0 for the default", c.Max, largestSetting)
 	}
 
 	seen := map[string]string{}

@@ -19,11 +19,11 @@ import (
 // claimant is a call whose model needs memory in the main Ollama until the call ends. Engines.mu guards it.
 type claimant struct {
 	cluster.Urgency
-	held      cluster.Model
+	model     cluster.Model
 	options   runnerChoice
 	arrivedAt time.Time
 
-	isHeld      bool // it waits in awaitTurn
+	isBlocked   bool // it waits in awaitTurn
 	awaitsIdle  bool // it waits for other models' responses before it grows its window
 	hasResponse bool
 }
@@ -42,7 +42,7 @@ func (v *visit) claimMemory() error {
 	}
 
 	options := runnerChoice{hash: v.Request.Runner, numCtx: v.Request.NumCtx}
-	v.claimant = claimant{Urgency: v.Urgency, held: held, options: options, arrivedAt: time.Now()}
+	v.claimant = claimant{Urgency: v.Urgency, model: held, options: options, arrivedAt: time.Now()}
 	v.e.mu.Lock()
 	v.e.claimants = append(v.e.claimants, &v.claimant)
 	v.e.mu.Unlock()
@@ -56,7 +56,7 @@ func (v *visit) claimMemory() error {
 
 // awaitTurn waits while the turn of the call's model is over.
 func (v *visit) awaitTurn() error {
-	for v.e.holds(&v.claimant) {
+	for v.e.updateBlocked(&v.claimant) {
 		if !periodic.Sleep(v.ctx, residency.IdleLag) {
 			return context.Cause(v.ctx)
 		}
@@ -65,28 +65,29 @@ func (v *visit) awaitTurn() error {
 	return nil
 }
 
-// holds updates c.isHeld, and returns it. It takes the lock.
-func (e *Engines) holds(c *claimant) bool {
+// updateBlocked updates c.isBlocked, and returns it. It takes the lock.
+func (e *Engines) updateBlocked(c *claimant) bool {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
 	now := time.Now()
-	turnBegan := e.state.Status(keyOf(c.held), now).BusySince
-	c.isHeld = !turnBegan.IsZero() && e.isTurnOver(c, turnBegan, now)
-	return c.isHeld
+	turnBegan := e.state.Status(keyOf(c.model), now).BusySince
+	c.isBlocked = !turnBegan.IsZero() && e.isTurnOver(c, turnBegan, now)
+	return c.isBlocked
 }
 
 // isTurnOver reports whether an earlier call has waited long enough for its load, so that c must not pass it.
 func (e *Engines) isTurnOver(c *claimant, turnBegan, now time.Time) bool {
-	// A load cannot begin while an even earlier response runs, so until that has ended, passing it costs little.
-	isBehindResponse := false
+	// Claimants are in the order of arrival. While a call for c's runner that is older than the waiter still runs, the load cannot begin,
+	// so c may pass.
+	olderResponseRuns := false
 	for _, earlier := range e.claimants[:slices.Index(e.claimants, c)] {
 		if earlier.sharesWeights(c) && earlier.options == c.options {
-			isBehindResponse = isBehindResponse || !earlier.isHeld
+			olderResponseRuns = olderResponseRuns || !earlier.isBlocked
 			continue
 		}
 
-		isDue := earlier.Priority > c.Priority || (!isBehindResponse && earlier.isOverdue(turnBegan, now))
+		isDue := earlier.Priority > c.Priority || (!olderResponseRuns && earlier.isOverdue(turnBegan, now))
 		if isDue && e.awaitsMemory(earlier, c) {
 			return true
 		}
@@ -94,25 +95,27 @@ func (e *Engines) isTurnOver(c *claimant, turnBegan, now time.Time) bool {
 	return false
 }
 
-func (c *claimant) sharesWeights(other *claimant) bool { return keyOf(c.held) == keyOf(other.held) }
+func (c *claimant) sharesWeights(other *claimant) bool { return keyOf(c.model) == keyOf(other.model) }
 
-// isOverdue reports whether the call has let a model's requests pass for long enough. It does not wait for a turn that was already long
-// when it arrived. Otherwise a client that gives up early and retries would never be served.
+// isOverdue reports whether the call has let a model's requests pass for long enough. That counts from the call's arrival or the turn's
+// start, whichever is later. A call does not wait for a turn that was already long when it arrived, because a client that gives up early
+// and retries would otherwise never be served.
 func (c *claimant) isOverdue(turnBegan, now time.Time) bool {
 	passedFor := min(now.Sub(c.arrivedAt), now.Sub(turnBegan))
-	return passedFor >= cluster.LongestTurn-c.Sooner || c.arrivedAt.Sub(turnBegan) >= cluster.LongestTurn
+	return passedFor >= c.Patience() || c.arrivedAt.Sub(turnBegan) >= cluster.MaxTurnWait
 }
 
-// awaitsMemory reports whether a call may be waiting for the runner that another one would use.
+// awaitsMemory reports whether a call may be waiting for the runner that another one would use. That is so if its own model is not
+// loaded, if it waits to grow its window, or if it needs the same weights with other options.
 func (e *Engines) awaitsMemory(waiter, user *claimant) bool {
-	_, isLoaded := loadedIn(e.main(), keyOf(waiter.held))
+	_, isLoaded := loadedIn(e.main(), keyOf(waiter.model))
 	return !waiter.hasResponse && (!isLoaded || waiter.awaitsIdle || waiter.sharesWeights(user))
 }
 
-// hasRival reports whether calls with other options use the weights of the call's model. The caller holds the lock.
-func (v *visit) hasRival() bool {
+// hasCallWithOtherOptions reports whether calls with other options use the weights of the call's model. The caller holds the lock.
+func (v *visit) hasCallWithOtherOptions() bool {
 	c := &v.claimant
 	return slices.ContainsFunc(v.e.claimants, func(other *claimant) bool {
-		return !other.isHeld && other.sharesWeights(c) && other.options != c.options
+		return !other.isBlocked && other.sharesWeights(c) && other.options != c.options
 	})
 }

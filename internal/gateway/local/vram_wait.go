@@ -61,7 +61,7 @@ func (e *Engines) lacksVRAM(user *claimant) bool {
 	defer e.mu.Unlock()
 
 	t := e.main()
-	key := keyOf(user.held)
+	key := keyOf(user.model)
 	if _, isLoaded := loadedIn(t, key); isLoaded {
 		return false
 	}
@@ -69,14 +69,14 @@ func (e *Engines) lacksVRAM(user *claimant) bool {
 	var inUse int64
 	counted := map[string]bool{key: true}
 	for _, earlier := range e.claimants[:slices.Index(e.claimants, user)] {
-		if other := keyOf(earlier.held); !counted[other] {
+		if other := keyOf(earlier.model); !counted[other] {
 			counted[other] = true
 			loaded, _ := loadedIn(t, other)
-			inUse += cmp.Or(loaded.VRAM, loaded.Size, earlier.held.Size)
+			inUse += cmp.Or(loaded.VRAM, loaded.Size, earlier.model.Size)
 		}
 	}
 
 	// An idle model is evicted at once, even if it is pinned.
-	facts := e.factsOf(e.modelOf(user.held), t, user.held, time.Now())
+	facts := e.factsOf(e.modelOf(user.model), t, user.model, time.Now())
 	return !facts.FitsBeside(inUse)
 }
