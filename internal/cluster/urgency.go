@@ -2,15 +2,11 @@ package cluster
 
 import "time"
 
-// MaxTurnWait is how long a request that waits for its model's load lets the requests of a busy model pass.
-const MaxTurnWait = time.Minute
+// UsualTurn is how long a request that waits for its model's load lets the requests of a busy model pass, unless loads are very slow.
+const UsualTurn = time.Minute
 
 // Urgency shortens that wait. The zero value is for an ordinary request.
 type Urgency struct {
-	Priority Priority // requests with a lower one do not pass at all
-	// Sooner is subtracted from MaxTurnWait, for a client that cannot wait so long.
-	Sooner time.Duration
+	Priority Priority      // requests with a lower one do not pass at all
+	Patience time.Duration // how long the others may pass; 0 sets no limit
 }
-
-// Patience returns how long the request lets others of its own priority pass.
-func (u Urgency) Patience() time.Duration { return MaxTurnWait - u.Sooner }

@@ -48,7 +48,7 @@ func (a *attempt) urgency() (u cluster.Urgency) {
 	if !a.x.isFromPeer {
 		return a.lease.Urgency
 	}
-	if _, err := fmt.Sscanf(a.x.r.Header.Get(urgencyHeader), urgencyFormat, &u.Priority, &u.Sooner); err != nil {
+	if _, err := fmt.Sscanf(a.x.r.Header.Get(urgencyHeader), urgencyFormat, &u.Priority, &u.Patience); err != nil {
 		return cluster.Urgency{}
 	}
 	return u

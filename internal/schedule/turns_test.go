@@ -73,8 +73,8 @@ func TestAnEngineWhoseNodeBoundsNoTurnGetsOnlyItsSlots(t *testing.T) {
 	}
 }
 
-// withNAS returns a turnsPC beside a NAS, on which a response of the other model takes 40 s instead of 0.7 s.
-func withNAS(t *testing.T, isLoaded bool) turnsPC {
+// withNAS returns a turnsPC beside a NAS, which takes so many seconds for a token of the other model. The PC takes 7 ms.
+func withNAS(t *testing.T, tokenGap float64, isLoaded bool) turnsPC {
 	nas := withGPU("nas", 0)
 	nas.Models[0].Name = "other"
 	if isLoaded {
@@ -86,20 +86,23 @@ func withNAS(t *testing.T, isLoaded bool) turnsPC {
 	engine.memoryLimit = 17e9
 	engine.statsOf("other:latest").speed = speed{tokenGap: 0.007, prefill: 0.001}
 	slow := statsOn(pc.Scheduler, "nas", "other:latest")
-	slow.speed = speed{tokenGap: 0.4, prefill: 0.01}
+	slow.speed = speed{tokenGap: tokenGap, prefill: 0.01}
 	slow.onCPU = 1
 	return pc
 }
 
-func TestAnEngineThatIsTooSlowIsNoAlternative(t *testing.T) {
-	if got := withNAS(t, false).leases("other"); got != 2 {
-		t.Errorf("got %d leases on the PC, want 2, as without the NAS", got)
-	}
-}
-
-// With many users and models, a swap for each person would cost more than the slow engine does.
-func TestARequestEvictsNoBusyModelIfASlowEngineHasItsOwnLoaded(t *testing.T) {
-	if got := withNAS(t, true).leases("other"); got != 0 {
-		t.Errorf("got %d leases on the PC, want none", got)
+func TestAnEngineIsNoAlternativeIfItIsSlowerThanATurn(t *testing.T) {
+	for name, tc := range map[string]struct {
+		tokenGap float64
+		isLoaded bool
+		want     int
+	}{
+		"a slow one":                            {0.1, false, 2},
+		"a slow one with the model loaded":      {0.1, true, 0},
+		"a very slow one with the model loaded": {2, true, 2},
+	} {
+		if got := withNAS(t, tc.tokenGap, tc.isLoaded).leases("other"); got != tc.want {
+			t.Errorf("beside %s: got %d leases on the PC, want %d", name, got, tc.want)
+		}
 	}
 }

@@ -142,6 +142,52 @@ func TestTwoEndlessJobsGetAMinuteEach(t *testing.T) {
 	})
 }
 
+func TestASlowLoadLengthensTheTurns(t *testing.T) {
+	slowLoads := func(s *clustertest.Setup) { s.Engine.LoadTime = 40 * time.Second }
+	atEachPairOfEntries(t, slowLoads, func(t *testing.T, pc *clustertest.Node, entries [2]*clustertest.Node) {
+		defer runEndlessJob(t, entries[0], jobChat("first", ""))()
+		time.Sleep(time.Second)
+		defer runEndlessJob(t, entries[1], jobChat("second", ""))()
+
+		// A turn takes 160 s, and the load before it 40 s.
+		time.Sleep(9 * time.Minute)
+		if loads := pc.Engine.Loads(); len(loads) != 3 {
+			t.Errorf("got the loads %+v in nine minutes, want three", loads)
+		}
+	})
+}
+
+func TestALongPromptThatSharesTheRunnerEndsNoTurn(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		pc := c.Start(1, onGPU(12), func(s *clustertest.Setup) { s.Engine.Slots, s.Engine.Prefill = 2, 20 })[0]
+		expect(t, 200, pc.Ask("POST", "/api/chat", jobChat("m", "")))
+		time.Sleep(news)
+
+		var long sync.WaitGroup
+		defer long.Wait()
+		long.Go(func() {
+			expect(t, 200, pc.Ask("POST", "/api/chat", longChat(2000, `"options":{"num_ctx":4096},`), "X-Priority", "high"))
+		})
+		for range 20 {
+			time.Sleep(500 * time.Millisecond)
+			if took := timeOfChat(t, pc, "m", 2); took > 5*time.Second {
+				t.Fatalf("got a response after %v although a slot is free, want one at once", took)
+			}
+		}
+	})
+}
+
+func TestADeadlineLeavesTimeForTheResponsesInsideTheEngine(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		pc := c.Start(1, twoLargeModels, tokenGap(2*time.Second))[0]
+		defer runEndlessJob(t, pc, jobChat("first", ""))()
+		time.Sleep(20 * time.Second)
+
+		const question = `{"model":"second","stream":false,"prompt":"x","options":{"num_predict":1}}`
+		expect(t, 200, pc.Ask("POST", "/api/generate", question, "X-Deadline", "90s"))
+	})
+}
+
 func TestAnUrgentRequestWaitsForNoWholeTurn(t *testing.T) {
 	for name, header := range map[string][]string{"high priority": {"X-Priority", "high"}, "a deadline": {"X-Deadline", "20s"}} {
 		t.Run(name, func(t *testing.T) {
@@ -156,7 +202,7 @@ func TestAnUrgentRequestWaitsForNoWholeTurn(t *testing.T) {
 	}
 }
 
-func TestATurnLeavesHalfOfTheQueuesTimeout(t *testing.T) {
+func TestATurnLeavesMostOfTheQueuesTimeout(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		pc := c.Start(1, twoLargeModels, func(s *clustertest.Setup) { s.Config.Gateway.Queue.Wait = 30 * time.Second })[0]
 		defer runEndlessJob(t, pc, jobChat("first", ""))()

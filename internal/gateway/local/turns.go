@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"time"
@@ -16,6 +17,18 @@ import (
 // This file ends a turn once it has kept a load waiting for too long: the busy model's next calls wait here until it is idle. Ollama then
 // evicts it if it has to. If it does not, the calls go on after a second, so nothing has to predict an eviction.
 
+const (
+	// loadsPerTurn lengthens the turns of a model that loads slowly, so that loads take at most a fifth of the time.
+	loadsPerTurn = 4
+	longestTurn  = 5 * time.Minute
+)
+
+// turn is the time in which a model has been busy.
+type turn struct {
+	began  time.Time
+	length time.Duration // how long it may keep a load waiting
+}
+
 // claimant is a call whose model needs memory in the main Ollama until the call ends. Engines.mu guards it.
 type claimant struct {
 	cluster.Urgency
@@ -24,6 +37,7 @@ type claimant struct {
 	arrivedAt time.Time
 
 	isBlocked   bool // it waits in awaitTurn
+	reloads     bool // it cannot use the runner that its weights have
 	awaitsIdle  bool // it waits for other models' responses before it grows its window
 	hasResponse bool
 }
@@ -71,13 +85,14 @@ func (e *Engines) updateBlocked(c *claimant) bool {
 	defer e.mu.Unlock()
 
 	now := time.Now()
-	turnBegan := e.state.Status(keyOf(c.model), now).BusySince
-	c.isBlocked = !turnBegan.IsZero() && e.isTurnOver(c, turnBegan, now)
+	runner := e.state.Status(keyOf(c.model), now)
+	t := turn{began: runner.BusySince, length: min(max(loadsPerTurn*runner.LoadTime, cluster.UsualTurn), longestTurn)}
+	c.isBlocked = !t.began.IsZero() && e.isTurnOver(c, t, now)
 	return c.isBlocked
 }
 
 // isTurnOver reports whether an earlier call has waited long enough for its load, so that c must not pass it.
-func (e *Engines) isTurnOver(c *claimant, turnBegan, now time.Time) bool {
+func (e *Engines) isTurnOver(c *claimant, t turn, now time.Time) bool {
 	// Claimants are in the order of arrival. While a call for c's runner that is older than the waiter still runs, the load cannot begin,
 	// so c may pass.
 	olderResponseRuns := false
@@ -87,7 +102,7 @@ func (e *Engines) isTurnOver(c *claimant, turnBegan, now time.Time) bool {
 			continue
 		}
 
-		isDue := earlier.Priority > c.Priority || (!olderResponseRuns && earlier.isOverdue(turnBegan, now))
+		isDue := earlier.Priority > c.Priority || (!olderResponseRuns && earlier.isOverdue(t, now))
 		if isDue && e.awaitsMemory(earlier, c) {
 			return true
 		}
@@ -100,16 +115,16 @@ func (c *claimant) sharesWeights(other *claimant) bool { return keyOf(c.model) =
 // isOverdue reports whether the call has let a model's requests pass for long enough. That counts from the call's arrival or the turn's
 // start, whichever is later. A call does not wait for a turn that was already long when it arrived, because a client that gives up early
 // and retries would otherwise never be served.
-func (c *claimant) isOverdue(turnBegan, now time.Time) bool {
-	passedFor := min(now.Sub(c.arrivedAt), now.Sub(turnBegan))
-	return passedFor >= c.Patience() || c.arrivedAt.Sub(turnBegan) >= cluster.MaxTurnWait
+func (c *claimant) isOverdue(t turn, now time.Time) bool {
+	passedFor := min(now.Sub(c.arrivedAt), now.Sub(t.began))
+	return passedFor >= min(cmp.Or(c.Patience, t.length), t.length) || c.arrivedAt.Sub(t.began) >= t.length
 }
 
 // awaitsMemory reports whether a call may be waiting for the runner that another one would use. That is so if its own model is not
-// loaded, if it waits to grow its window, or if it needs the same weights with other options.
+// loaded, if it waits to grow its window, or if it has to reload the same weights.
 func (e *Engines) awaitsMemory(waiter, user *claimant) bool {
 	_, isLoaded := loadedIn(e.main(), keyOf(waiter.model))
-	return !waiter.hasResponse && (!isLoaded || waiter.awaitsIdle || waiter.sharesWeights(user))
+	return !waiter.hasResponse && (!isLoaded || waiter.awaitsIdle || (waiter.reloads && waiter.sharesWeights(user)))
 }
 
 // hasCallWithOtherOptions reports whether calls with other options use the weights of the call's model. The caller holds the lock.

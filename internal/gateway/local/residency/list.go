@@ -76,6 +76,7 @@ func (s *State) follow(r *runner, entry Entry, now time.Time) {
 		r.UsedAt = now
 	}
 	if !r.isListed() {
+		s.measureLoad(r, now)
 		s.noteReturn(r, now)
 	}
 	r.Model = entry.Name
