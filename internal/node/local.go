@@ -12,7 +12,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
-	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 )
@@ -37,9 +36,7 @@ func (n *Node) newLocal() *local.Engines {
 		Busy:            n.engine.Busy,
 		IsIdle:          n.isIdle,
 		Changed:         n.invalidateView,
-		WokeAt:          func() time.Time { return n.presence.WokeAt() },
 		Publish:         n.publishView,
-		ContextLength:   n.contextLength,
 		HasOtherClients: n.hasOtherClients,
 		MayBeLoading:    n.mayBeLoading,
 	})
@@ -91,14 +88,6 @@ func (n *Node) hasOtherClients(ctx context.Context) bool {
 
 	connected, err := n.engine.UsedDirectly(ctx)
 	return connected || err != nil
-}
-
-// contextLength returns the OLLAMA_CONTEXT_LENGTH of an Ollama on this machine, or 0.
-func (n *Node) contextLength(ctx context.Context) int {
-	if n.computer.simulated() {
-		return 0
-	}
-	return runner.ContextLength(ctx)
 }
 
 // mayBeLoading reports whether another program may be loading a model into the main engine.

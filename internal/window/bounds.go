@@ -18,7 +18,7 @@ const (
 	unbounded = largestSetting + 1
 )
 
-// bounds are the sizes between which a window is chosen. The comment of decide shows them side by side.
+// bounds are the sizes between which a window is chosen. The comment of Decide shows them side by side.
 type bounds struct {
 	cost         Cost
 	alwaysSpills bool // the model does not fit on the GPU even with the default window

@@ -54,7 +54,6 @@ func busy(size int64) change          { return func(f *Facts) { f.Memory.Busy = 
 func needed(ago time.Duration) change { return func(f *Facts) { f.NeededAt = now.Add(-ago) } }
 func dedicated(f *Facts)              { f.Memory.IsDedicated = true }
 func restarted(f *Facts)              { f.Loaded, f.Default, f.Samples = 0, 0, nil }
-func doubted(f *Facts)                { f.DoubtsDefault = true }
 func beside(size int64) change {
 	return func(f *Facts) { f.Memory.Others, f.Memory.Busy = size*gib, size*gib }
 }
@@ -114,9 +113,8 @@ func TestDecide(t *testing.T) {
 		{"a larger default", facts{unloaded, func(f *Facts) { f.Default = 131072 }}, prompt(90000), 131072, sends, AsAsked},
 		{"an engine that keeps no model", facts{unloaded, func(f *Facts) { f.Unlisted = true }}, prompt(9000), 16384, sends, Grows},
 
-		{"a long prompt after a reboot", facts{restarted}, prompt(9000), 16384, loads, Grows},
-		{"after Ollama alone has restarted", facts{restarted, doubted}, prompt(9000), 0, loads, ShowsDefault},
-		{"only a raised default could hold it", facts{restarted}, prompt(68000), 0, loads, ShowsDefault},
+		{"a long prompt after a restart", facts{restarted}, prompt(9000), 0, loads, ShowsDefault},
+		{"a short one with tools", facts{dedicated, restarted}, withTools(100), 0, sends, AsAsked},
 
 		{"a second growth", facts{dedicated, loaded(8192, Fitted)}, prompt(9000), 37888, loads, Grows},
 		{"the same on a Mac", facts{loaded(8192, Fitted)}, prompt(9000), 16384, loads, Grows},
@@ -136,7 +134,9 @@ func TestDecide(t *testing.T) {
 		{"one for a model that always spills", facts{dedicated, vram(4), restarted}, withTools(100), 0, sends, AsAsked},
 		{"a second growth that pins", facts{dedicated, loaded(8192, Fitted)}, Need{Freedom: MayGrow, Prompt: 9000, Pins: true}, 16384, loads, Grows},
 
-		{"beyond the default maximum", facts{dedicated, noMax}, prompt(68000), 131072, loads, Grows},
+		{"beyond the default maximum", facts{dedicated, noMax}, prompt(68000), 93184, loads, Grows},
+		{"the same if it pins", facts{dedicated, noMax}, Need{Freedom: MayGrow, Prompt: 68000, Pins: true}, 69632, loads, Grows},
+		{"the same if a token may cost more", facts{dedicated, noMax, sliding}, prompt(68000), 65536, loads, TooLong},
 		{"the same beside a model", facts{dedicated, noMax, beside(4)}, prompt(68000), 90112, loads, Grows},
 		{"one that leaves no room", facts{dedicated, noMax, beside(8)}, prompt(68000), 65536, loads, TooLong},
 		{"the same on a Mac", facts{noMax}, prompt(68000), 65536, loads, TooLong},

@@ -116,8 +116,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	m.windows = local.New(cfg.Context, local.Deps{
 		Log: log, View: m.view.Load, Engines: m.engine, Own: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
 		Manifest: func(string) []byte { return nil }, HasOtherClients: func(context.Context) bool { return true },
-		ContextLength: func(context.Context) int { return 0 },
-		MayBeLoading:  func(context.Context) bool { return true }, WokeAt: func() time.Time { return time.Time{} },
+		MayBeLoading: func(context.Context) bool { return true },
 	})
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
 		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.windows, Peers: m.peers,

@@ -17,12 +17,12 @@ import (
 
 const withTools = `"stream":false,"tools":[{"type":"function","function":{"name":"f"}}],`
 
-// nextMorning returns a node that has read a document yesterday, and whose model has expired.
-func nextMorning(t *testing.T, c *clustertest.Cluster, options ...clustertest.Option) *clustertest.Node {
+// afterADocument returns a node that has read a document hours ago, and whose model has expired.
+func afterADocument(t *testing.T, c *clustertest.Cluster, options ...clustertest.Option) *clustertest.Node {
 	n := c.Start(1, append([]clustertest.Option{onGPU(12)}, options...)...)[0]
 	expectReadWhole(t, n, 100)
 	expectReadWhole(t, n, 20000)
-	time.Sleep(10 * time.Minute)
+	time.Sleep(90 * time.Minute)
 	return n
 }
 
@@ -42,7 +42,7 @@ func TestTheFirstWindowDependsOnTheRequestAndTheFreeVRAM(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				n := nextMorning(t, c)
+				n := afterADocument(t, c)
 				n.Engine.TakeVRAM(tc.gameGiB << 30)
 
 				before := len(windowsOf(n))
@@ -71,7 +71,7 @@ func TestAnAgentGetsADefaultThatTheNodeHasNeverSeen(t *testing.T) {
 
 func TestTheUsualWindowThatAnEarlierReleaseHasStoredIsIgnored(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		n := nextMorning(t, c)
+		n := afterADocument(t, c)
 		n.Stop()
 		const stored = `{"usual":{"m:latest":{"tokens":32768,"vram":12884901888,"needed_at":"2000-01-01T00:00:00Z"}}}`
 		if err := os.WriteFile(filepath.Join(n.Config.Node.DataDir, datadir.Loaded), []byte(stored), 0o600); err != nil {
@@ -98,9 +98,7 @@ func TestAWindowStaysOnTheGPUIfATokenCostsMoreThanEstimated(t *testing.T) {
 					s.Engine.Models[0].ShownScale = 1.0 / 8
 				})[0]
 				expectReadWhole(t, n, 100)
-				time.Sleep(10 * time.Minute)
-				n.Restart()
-				c.AwaitSettled()
+				time.Sleep(90 * time.Minute)
 
 				expect(t, 200, n.Ask("POST", "/api/chat", longChat(9000, fields)))
 				loads := n.Engine.Loads()
@@ -166,33 +164,28 @@ func TestANamedNumCtxDecidesWhatTheModelReads(t *testing.T) {
 	}
 }
 
-func TestTheLastDefaultIsTrustedUnlessOllamaAloneHasRestarted(t *testing.T) {
-	for name, tc := range map[string]struct {
-		restartsNode bool
-		want         []int
-	}{
-		"a reboot":     {true, []int{16384}},
-		"Ollama alone": {false, []int{4096, 16384}},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				n := c.Start(1, onGPU(12))[0]
-				expectReadWhole(t, n, 100)
-				time.Sleep(10 * time.Minute)
+func TestADefaultThatWasRaisedForAnyRestartIsNotUndercut(t *testing.T) {
+	for _, restartsNode := range []bool{true, false} {
+		for _, tokens := range []int{100, 9000} {
+			t.Run(fmt.Sprint(tokens, " tokens, with the node: ", restartsNode), func(t *testing.T) {
+				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+					n := afterADocument(t, c)
+					n.StopEngine()
+					time.Sleep(time.Minute)
+					if restartsNode {
+						n.Restart()
+					}
+					n.Engine.SetContext(40960)
+					n.StartEngine()
+					time.Sleep(10 * time.Second)
 
-				n.StopEngine()
-				time.Sleep(time.Minute)
-				if tc.restartsNode {
-					n.Restart()
-				}
-				n.StartEngine()
-				time.Sleep(10 * time.Second)
-
-				expectReadWhole(t, n, 9000)
-				if got := windowsOf(n)[1:]; !slices.Equal(got, tc.want) {
-					t.Errorf("got loads with the windows %v, want %v", got, tc.want)
-				}
+					before := len(windowsOf(n))
+					expect(t, 200, n.Ask("POST", "/api/chat", longChat(tokens, withTools)))
+					if got := windowsOf(n)[before:]; !slices.Equal(got, []int{40960}) {
+						t.Errorf("got loads with the windows %v, want only the owner's 40960", got)
+					}
+				})
 			})
-		})
+		}
 	}
 }

@@ -42,12 +42,13 @@ func (s *Settings) Sync() {
 // Name checks the name of a setting, and returns the name under which to store it. Names of models and nodes have several spellings,
 // so it returns the existing spelling if the setting is already among all.
 func Name(all cluster.Settings, s cluster.Setting) (string, error) {
+	// This comes first, so that a retired setting can be unset.
+	if all.Has(s) {
+		return s.Name, nil
+	}
 	info, key, err := config.FindShared(s)
 	if err != nil {
 		return "", err
-	}
-	if all.Has(s) {
-		return s.Name, nil
 	}
 
 	for _, old := range all {

@@ -15,8 +15,11 @@ func (s *Server) contextLength(m Model, req *request) int {
 	if req.Options.NumCtx >= 1 {
 		return min(int(req.Options.NumCtx), m.ContextLength)
 	}
-	return min(cmp.Or(m.NumCtx, s.cfg.Context), m.ContextLength)
+	return min(cmp.Or(m.NumCtx, int(s.newContext.Load()), s.cfg.Context), m.ContextLength)
 }
+
+// SetContext replaces Config.Context, as a new OLLAMA_CONTEXT_LENGTH does.
+func (s *Server) SetContext(tokens int) { s.newContext.Store(int64(tokens)) }
 
 // fitPrompt returns the part of a prompt that fits into the context. If the prompt is too long and must not be truncated, it sends
 // an error and returns false.

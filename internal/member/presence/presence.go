@@ -92,8 +92,7 @@ type Tracker struct {
 
 	mu           sync.Mutex
 	history      history
-	lastReading  time.Time // the last reading of the wall clock
-	wokeAt       time.Time
+	lastReading  time.Time     // the last reading of the wall clock
 	running      time.Duration // how long this process has run, without its pauses
 	awake        time.Duration // how long it has run since the last pause
 	paused       time.Duration // total length of the last run of pauses that followed each other closely
@@ -240,13 +239,6 @@ func (t *Tracker) noteStart() {
 	t.deps.Changed()
 }
 
-// WokeAt returns when this process last continued after a pause, such as a suspend; the zero time if it has had none.
-func (t *Tracker) WokeAt() time.Time {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return t.wokeAt
-}
-
 // maxClockGap is the longest time between two readings of the clock during which this process counts as running. By default it is
 // 20 s, because Modern Standby lets a service run every 30 s.
 func (t *Tracker) maxClockGap() time.Duration { return max(t.deps.RepairAfter()/30, shortestPause) }
@@ -285,7 +277,6 @@ func (t *Tracker) notePause(lasted time.Duration) {
 		t.paused = 0
 	}
 	t.paused += lasted
-	t.wokeAt = time.Now()
 	t.awake = 0
 	t.withPeers = 0
 
