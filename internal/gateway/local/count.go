@@ -118,7 +118,9 @@ func (v *visit) checkText(plan window.Plan, text rawjson.Pieces, out *outgoing) 
 // The estimate of its length is not enough for that, because a token can have one byte or ten.
 func (v *visit) checkNumCtx(plan window.Plan) error {
 	named := v.need.NumCtx
-	if named == 0 || plan.Tokens <= named || !v.generates() || v.lacksPrompt() || v.boundFromSize() < named {
+	getsMore := named > 0 && plan.Tokens > named
+	hasPrompt := v.generates() && !v.lacksPrompt()
+	if !getsMore || !hasPrompt || v.boundFromSize() < named {
 		return nil
 	}
 

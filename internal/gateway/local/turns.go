@@ -124,7 +124,9 @@ func (c *claimant) isOverdue(t turn, now time.Time) bool {
 // loaded, if it waits to grow its window, or if it has to reload the same weights.
 func (e *Engines) awaitsMemory(waiter, user *claimant) bool {
 	_, isLoaded := loadedIn(e.main(), keyOf(waiter.model))
-	return !waiter.hasResponse && (!isLoaded || waiter.awaitsIdle || (waiter.reloads && waiter.sharesWeights(user)))
+	replacesRunner := waiter.reloads && waiter.sharesWeights(user)
+	needsMemory := !isLoaded || waiter.awaitsIdle || replacesRunner
+	return needsMemory && !waiter.hasResponse
 }
 
 // hasCallWithOtherOptions reports whether calls with other options use the weights of the call's model. The caller holds the lock.
