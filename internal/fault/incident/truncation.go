@@ -30,7 +30,7 @@ var truncationLimits = map[cluster.Cause]words{
 		advice: "Set context.enabled to true, or shorten the prompts",
 	},
 	cluster.CauseContextMax: {
-		cause:  "The context window of {model} has reached context.max, or without that setting 65,536 tokens and the free VRAM",
+		cause: "The context window of {model} has reached context.max, or without that setting 65,536 tokens and the free VRAM",
 		advice: "Set a higher maximum with `ollamamax config set context.max TOKENS`, which may move a part of the model to the CPU, " +
 			"or shorten the prompts",
 	},
