@@ -61,8 +61,8 @@ func (s *Scheduler) Slots() string {
 		if jobs := engine.pausable(nil); jobs > 0 {
 			report = appendEntry(report, engine.id.Name, pausableSuffix, jobs)
 		}
-		if priority, isAwaited := engine.awaitedLoad(); isAwaited {
-			report = appendEntry(report, engine.id.Name, awaitedLoadSuffix, int(priority-cluster.Low))
+		if rank := engine.awaitedLoad(); rank > 0 {
+			report = appendEntry(report, engine.id.Name, awaitedLoadSuffix, int(rank))
 		}
 		for _, stats := range engine.models {
 			if stats.isLoaded(now) {
@@ -155,10 +155,8 @@ func (engine *engineState) applyReport(report string, now time.Time) {
 	jobs, _ := findEntry(report, engine.id.Name, pausableSuffix)
 	engine.foreignPausable = max(jobs-engine.pausable(nil), 0)
 
-	engine.reportedLoad = nil
-	if priority, isAwaited := findEntry(report, engine.id.Name, awaitedLoadSuffix); isAwaited {
-		engine.reportedLoad = new(cluster.Low + cluster.Priority(priority))
-	}
+	rank, _ := findEntry(report, engine.id.Name, awaitedLoadSuffix)
+	engine.reportedLoad = loadRank(rank)
 
 	for _, stats := range engine.models {
 		engine.applyModelEntry(report, stats, now)

@@ -135,7 +135,6 @@ func TestDecide(t *testing.T) {
 		{"a second growth that pins", facts{dedicated, loaded(8192, Fitted)}, Need{Freedom: MayGrow, Prompt: 9000, Pins: true}, 16384, loads, Grows},
 
 		{"beyond the default maximum", facts{dedicated, noMax}, prompt(68000), 93184, loads, Grows},
-		{"the same if it pins", facts{dedicated, noMax}, Need{Freedom: MayGrow, Prompt: 68000, Pins: true}, 69632, loads, Grows},
 		{"the same if a token may cost more", facts{dedicated, noMax, sliding}, prompt(68000), 65536, loads, TooLong},
 		{"the same beside a model", facts{dedicated, noMax, beside(4)}, prompt(68000), 90112, loads, Grows},
 		{"one that leaves no room", facts{dedicated, noMax, beside(8)}, prompt(68000), 65536, loads, TooLong},

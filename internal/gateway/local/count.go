@@ -119,8 +119,7 @@ func (v *visit) checkText(plan window.Plan, text rawjson.Pieces, out *outgoing) 
 func (v *visit) checkNumCtx(plan window.Plan) error {
 	named := v.need.NumCtx
 	getsMore := named > 0 && plan.Tokens > named
-	hasPrompt := v.generates() && !v.lacksPrompt()
-	if !getsMore || !hasPrompt || v.boundFromSize() < named {
+	if !getsMore || v.boundFromSize() < named {
 		return nil
 	}
 
