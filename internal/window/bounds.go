@@ -80,7 +80,7 @@ func (f *Facts) bounds(n Need) bounds {
 	}
 
 	// If the model spills even with the default window, a spill is no reason to avoid a larger one.
-	b.alwaysSpills = b.largestFitted == 0 && b.expected < f.baseline() && !f.mayFitSmaller(n, b.smallestMissed)
+	b.alwaysSpills = max(b.largestFitted, b.expected) < f.baseline() && !f.mayFitSmaller(n, b.smallestMissed)
 	if b.alwaysSpills {
 		b.expected = unbounded
 		b.smallestMissed = unbounded

@@ -155,6 +155,7 @@ func TestDecide(t *testing.T) {
 		{"after it was evicted", facts{vram(0), pinned(4), loaded(10240, Evicted)}, prompt(9000), 5120, loads, TooLong},
 		{"little free RAM", facts{vram(0), func(f *Facts) { f.Memory.GPU, f.Memory.All.Free = false, 8*gib }}, prompt(9000), 8192, loads, TooLong},
 		{"a model that always spills", slow[:2], prompt(20000), 32768, loads, Grows},
+		{"one that fits only with less than the default", facts{vram(4), loaded(4096, Spilled), loaded(1024, Fitted)}, prompt(20000), 32768, loads, Grows},
 		{"its spill is no miss", slow, afterMiss(13000), 32768, sends, Shared},
 		{"an impossible size", facts{func(f *Facts) { f.Samples[0].Size = 90 * gib }}, prompt(9000), 16384, loads, Grows},
 		{"another program reloads it", facts{func(f *Facts) { f.Contested = true }}, prompt(9000), 4096, sends, TooLong},
