@@ -9,26 +9,26 @@ import (
 // A grown window may leave no room for a second model. Each of them then evicts the other, so they take turns. Once the node has seen
 // that, it prefers a window with which both can stay loaded. That is never a limit: a prompt that needs more still gets it.
 
-// rivalReturnsWithin is how long room is left for other models after they were last loaded.
+// rivalReturnsWithin is how long room is left for other models after their last use. It is Ollama's default keep-alive.
 const rivalReturnsWithin = 5 * time.Minute
 
 // Rivals are the other models that have evicted a model with a grown window.
 type Rivals struct {
 	Size   int64
 	Tokens int       // the window that left no room for them
-	SeenAt time.Time // when other models were last loaded
+	UsedAt time.Time // when other models were last used
 }
 
-// FollowRivals updates Rivals. others is the size of the other loaded models. grown is the window that the node has given the model,
-// or 0 if it has not grown, has expired or was stopped.
-func (r *Runner) FollowRivals(grown int, others int64, now time.Time) {
-	if now.Sub(r.Rivals.SeenAt) >= harmLasts {
+// FollowRivals updates Rivals. others is the size of the other loaded models, and usedAt their last use. grown is the window that the node
+// has given the model, or 0 if it has not grown, has expired or was stopped.
+func (r *Runner) FollowRivals(grown int, others int64, usedAt, now time.Time) {
+	if now.Sub(r.Rivals.UsedAt) >= harmLasts {
 		r.Rivals = Rivals{}
 	}
 	if others == 0 {
 		return
 	}
-	r.Rivals.SeenAt = now
+	r.Rivals.UsedAt = usedAt
 
 	if wasEvicted := grown > 0 && r.Loaded == 0; wasEvicted {
 		r.Rivals.Size = others
@@ -65,7 +65,7 @@ func (d *decision) preferred() int {
 	// Beside a pinned model, any eviction would keep the smaller window from growing again.
 	smallest := roundUp(d.Prompt + d.roomBesideRivals())
 	largest := d.besideRivals(d.cost)
-	if d.Memory.Pinned > 0 || smallest > largest || d.now.Sub(d.Rivals.SeenAt) >= rivalReturnsWithin {
+	if d.Memory.Pinned > 0 || smallest > largest || d.now.Sub(d.Rivals.UsedAt) >= rivalReturnsWithin {
 		return unbounded
 	}
 

@@ -10,7 +10,7 @@ func TestAWindowLeavesRoomForAModelThatHasEvictedIt(t *testing.T) {
 		return func(f *Facts) {
 			grown := f.Loaded
 			f.Loaded = 0
-			f.FollowRivals(grown, size*gib, now.Add(-ago))
+			f.FollowRivals(grown, size*gib, now.Add(-ago), now)
 		}
 	}
 	small := evictedBy(1, 0)
@@ -49,7 +49,7 @@ func TestAWindowBesideARivalHoldsTheResponseThatTheClientAllows(t *testing.T) {
 		{9216, 0, 4000, 14336},
 	} {
 		f := factsWith(vram(8), loaded(14336, Fitted), unloaded)
-		f.FollowRivals(tc.evictedAt, gib, now)
+		f.FollowRivals(tc.evictedAt, gib, now, now)
 		f.Loaded = tc.loaded
 
 		need := prompt(7000)

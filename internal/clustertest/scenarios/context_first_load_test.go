@@ -189,3 +189,18 @@ func TestADefaultThatWasRaisedForAnyRestartIsNotUndercut(t *testing.T) {
 		}
 	}
 }
+
+func TestAWindowLeavesNoRoomForAModelThatHasExpired(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		n := c.Start(1, onGPU(12))[0]
+		expectReadWhole(t, n, 20000)
+		expect(t, 200, n.Generate("other", "Hello"))
+		time.Sleep(6 * time.Minute)
+
+		before := len(windowsOf(n))
+		expect(t, 200, n.Ask("POST", "/api/chat", longChat(3000, withTools)))
+		if got := windowsOf(n)[before:]; !slices.Equal(got, []int{27648}) {
+			t.Errorf("got loads with the windows %v, want only 27648, as on an unused GPU", got)
+		}
+	})
+}
