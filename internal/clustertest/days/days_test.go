@@ -2,7 +2,7 @@
 // and the household's habits. Three days of them are played on each side, with the fake engine and in virtual time.
 //
 // The wait is the sum of the requests of people and of their titles, and of each script's duration. Ollama alone gets an
-// OLLAMA_CONTEXT_LENGTH that holds every prompt, as if its owner had known them in advance. That puts the node's first day at a
+// OLLAMA_CONTEXT_LENGTH that holds every prompt, as if its owner had known them in advance. That puts the node at a
 // disadvantage. But one window for all models can also make Ollama alone spill, which lowers the mean, so read the tail and each habit too.
 //
 // In a fifth of the households, a second node is the entry for the last session of each activity.
