@@ -15,6 +15,10 @@ import (
 func TestRequestsShowsThePositionInTheQueue(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := c.Start(1, tenTokensASecond, func(s *clustertest.Setup) { s.Config.Engine.Slots = 1 })[0]
+		// During a load, one more request would wait inside the engine.
+		n.Generate("m", "Hello")
+		time.Sleep(5 * time.Second)
+
 		clienttest.AskAll(t.Context(), n.HTTP(), n.URL(), clienttest.Mixed(6, "m", 100))
 		time.Sleep(time.Second)
 		if output := command(t, n, "requests", 0, "waiting, position 1", "waiting, position 5"); strings.Contains(output, "position 6") {
