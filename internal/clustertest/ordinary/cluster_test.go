@@ -51,6 +51,8 @@ type machine struct {
 
 	signals *signals.Watch
 	dead    []string // machines that were called dead, though they were not off
+
+	isUnplugged atomic.Bool // cuts the last machine off, apart from the day's plan
 }
 
 // openCluster starts a node for each engine, and returns a function that stops them all.
@@ -232,7 +234,15 @@ func (m *machine) rebuild() {
 // cutOff reports whether the network between two machines is down now.
 func (m *machine) cutOff(other *machine) bool {
 	last := m.all[len(m.all)-1]
-	return (m == last || other == last) && m.day.left(m.day.cutOff) > 0
+	return (m == last || other == last) && m.outageLeft() > 0
+}
+
+// outageLeft returns how much longer the last machine's network is down.
+func (m *machine) outageLeft() time.Duration {
+	if m.all[len(m.all)-1].isUnplugged.Load() {
+		return 2 * time.Hour
+	}
+	return m.day.left(m.day.cutOff)
 }
 
 // isLate reports whether the machine's next heartbeat does not come now. While its disk is busy, one comes every 8 s.
@@ -283,7 +293,7 @@ func (l *link) Write(p []byte) (int, error) {
 func (l *link) wait() {
 	if l.m.cutOff(l.to) {
 		select {
-		case <-time.After(l.m.day.left(l.m.day.cutOff)):
+		case <-time.After(l.m.outageLeft()):
 		case <-l.closed:
 		}
 	}

@@ -156,9 +156,7 @@ func TestALongPromptDoesNotWaitForALargeMachineThatHangs(t *testing.T) {
 	withContexts(t, enginetest.Config{}, []int{1024, 32768}, func(c *contextCluster) {
 		long := `{"model":"m","prompt":"` + strings.Repeat("a ", 2000) + `"}`
 		c.ask(0, "/api/generate", long)
-		// The report of the freed slot is still on its way, and reads the day.
-		time.Sleep(time.Second)
-		c.machines[1].day.cutOff = span{time.Since(c.machines[1].day.begins), 2 * time.Hour}
+		c.machines[1].isUnplugged.Store(true)
 		if header := c.ask(0, "/api/generate", long); header.Get("X-Ollamamax-Cut") != "1024" {
 			c.t.Error(header)
 		}
