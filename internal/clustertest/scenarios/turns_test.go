@@ -177,6 +177,22 @@ func TestALongPromptThatSharesTheRunnerEndsNoTurn(t *testing.T) {
 	})
 }
 
+func TestABackgroundRequestPassesAGrowthThatWaitsForAnEarlierResponse(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		pc := c.Start(1, onGPU(12), tokenGap(100*time.Millisecond), func(s *clustertest.Setup) { s.Engine.Slots = 2 })[0]
+		var clients sync.WaitGroup
+		defer clients.Wait()
+		clients.Go(func() { timeOfChat(t, pc, "m", 1200) })
+		time.Sleep(10 * time.Second)
+		clients.Go(func() { expectReadWhole(t, pc, 10000) })
+		time.Sleep(20 * time.Second)
+
+		if !isServedWithin(t, 10*time.Second, pc, jobChat("m", `,"num_ctx":4096`), "X-Priority", "low") {
+			t.Error("got no response in 10 s although a slot is free, want one")
+		}
+	})
+}
+
 func TestADeadlineLeavesTimeForTheResponsesInsideTheEngine(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		pc := c.Start(1, twoLargeModels, tokenGap(2*time.Second))[0]

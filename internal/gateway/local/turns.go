@@ -37,7 +37,7 @@ type claimant struct {
 	arrivedAt time.Time
 
 	isBlocked   bool // it waits in awaitTurn
-	reloads     bool // it cannot use the runner that its weights have
+	reloads     bool // its options need another runner, and package residency does not bound that wait
 	awaitsIdle  bool // it waits for other models' responses before it grows its window
 	hasResponse bool
 }
