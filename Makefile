@@ -102,9 +102,11 @@ parity: engine                ## SEEDS=100 random days of requests and of comman
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),100)) $(if $(STEPS),-steps $(STEPS) -replays 0)
 
 # SEED=7 prints the tokens of each request of one seed, LOGS=1 the logs, and OLLAMAMAX_BINARY tests another build.
-# RECORDED=1 keeps the plays of Ollama alone in .cache/sequences, and uses them again.
-sequences: engine             ## the prompt tokens of a hybrid and a sliding-window model in SEEDS=200 sequences, through a node and with Ollama alone
-	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 -parallel 4 $(OWN_NETWORK) ./e2e/checkpoints -v -run Sequences \
+# RECORDED=1 keeps the plays of Ollama alone in .cache/sequences, and uses them again. MORNINGS=codex/hybrid chooses mornings, and
+# MORNINGS= plays none.
+MORNINGS ?= $(if $(SEED),,.)
+sequences: engine             ## the prompt tokens in SEEDS=200 sequences and in coding agents' mornings, through a node and with Ollama alone
+	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 -parallel 4 $(OWN_NETWORK) ./e2e/checkpoints -v -run 'Sequences|Mornings' -mornings '$(MORNINGS)' \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),200)) \
 	  $(if $(LOGS),-logs) $(if $(RECORDED),-recordings $(CURDIR)/.cache/$@)
 

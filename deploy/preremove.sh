@@ -9,6 +9,8 @@ if grep -qs '^ExecStart=/usr/bin/ollamamax ' $unit; then
 	rule=/etc/polkit-1/rules.d/60-ollamamax.rules
 	if grep -qs '^// Made by "ollamamax install"' $rule; then rm -f $rule; fi
 	systemctl daemon-reload || true
+	opened=/etc/ollamamax/opened-ollama-home
+	if [ -e $opened ] && chmod g-x ~ollama; then rm -f $opened; fi
 	echo 'This node is still a member of its cluster; its data is in /var/lib/ollamamax. To remove it, run "ollamamax remove NODE" on another node, with the name of this one.'
 fi
 connect=/etc/systemd/system/ollamamax-connect.service

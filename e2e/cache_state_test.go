@@ -6,6 +6,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
 )
 
@@ -29,7 +30,7 @@ func TestTheCacheIsOnOnlyOnceAModelCanBeSaved(t *testing.T) {
 	c := form(t, m)
 	chat := newLongChat(t, 0, 20)
 	chat.ask(m, "")
-	awaitCacheSays(t, m, "- - off To turn it on, run `sudo ")
+	awaitCacheSays(t, m, "- - off "+cluster.WhatCacheDoes+" To turn it on, run `sudo ")
 
 	me := slotfolder.Account{UID: os.Geteuid()}
 	if err := slotfolder.Places(home, nil)[0].On(me, me); err != nil { // as `cache on`, but never in the machine's own folders

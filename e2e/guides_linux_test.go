@@ -157,7 +157,7 @@ func TestTheGuides(t *testing.T) {
 	o.follow(steps(t, "nodes.md", "Rename or replace a node"))
 	o.follow([]step{{machine: "studio", command: "ollamamax rename laptop mini"}})
 	o.follow(steps(t, "configuration.md", "Change the configuration"))
-	o.follow(steps(t, "models.md", "Give a model an alias"))
+	o.follow(steps(t, "models.md", "Give a model an alias", "Turn thinking off"))
 	o.follow(steps(t, "clients.md", "Call the API with curl"))
 	o.follow(steps(t, "routing.md", "How are requests load balanced?", "Give batch jobs a low priority"))
 	o.follow(steps(t, "web-ui.md"))

@@ -7,7 +7,8 @@ import (
 	"strings"
 )
 
-// This file has the steps by which TestTheDebianPackageInstallsUpgradesAndUninstalls tries `ollamamax cache on` and `off`.
+// This file has the steps by which TestTheDebianPackageInstallsUpgradesAndUninstalls tries the changes to a user's own Ollama:
+// `ollamamax cache on` and `off`, and the opening of its home folder.
 
 const sharedPrompts = "/var/cache/ollamamax/prompts"
 
@@ -86,35 +87,49 @@ func (c *computer) hasNoCache(after string) {
 	}
 }
 
-// installsWithoutTheCache expects an installation to name the command, and neither to ask nor to turn the cache on.
-func (c *computer) installsWithoutTheCache(install string) {
+// installsUnasked runs a command of root at a terminal whose user would agree to everything. It expects no question, and no KV cache.
+func (c *computer) installsUnasked(install string) {
 	c.t.Helper()
-	if text := c.root(install); !strings.Contains(text, "run `sudo ollamamax cache on`") || strings.Contains(text, "[y/N]") {
-		c.t.Errorf("%s:\n%s", install, text)
+	text, err := c.agreeingTo("sudo "+install, "?")
+	if err != nil || strings.Contains(text, endOfQuestion) || !strings.Contains(text, "OllamaMax is running") {
+		c.t.Errorf("%s: got %v, want an installation without questions:\n%s", install, err, text)
 	}
 	c.hasNoCache(install)
 }
 
-// answeringYes runs a command at a terminal, and types y once the command has offered the KV cache.
-func answeringYes(command string) string {
-	const await = `timeout 300 sh -c "until grep -qsE 'y/N|cache on' screen; do sleep 0.2; done"`
-	return "rm -f screen; { " + await + "; echo y; } | script -qefc '" + command + "' screen"
+// opensOllamasHome agrees to the offer to read Ollama's models, which only a first installation in the foreground makes.
+func (c *computer) opensOllamasHome() {
+	c.t.Helper()
+	c.givesOllamaTheUsualModes()
+	c.installsUnasked("timeout 600 ollamamax install; true") // timeout makes it a background job
+	c.installsUnasked("ollamamax install")
+	c.wantOllamasHome("700", "without a yes")
+	c.root("ollamamax uninstall --force")
+
+	const question = "Let OllamaMax read Ollama's models?"
+	text, err := c.agreeingTo("sudo ollamamax install", question)
+	if err != nil || !strings.Contains(text, question) || strings.Contains(text, "cannot read Ollama's model folder") {
+		c.t.Errorf("got %v, want the offer, and a node that reads the models:\n%s", err, text)
+	}
+	c.wantOllamasHome("710", "after a yes")
+	c.hasNoCache("a first installation at a terminal")
 }
 
-// asksForTheCache installs the service at a terminal. Only a first installation in the foreground asks, and only while the cache is off.
-func (c *computer) asksForTheCache() {
+// givesOllamaTheUsualModes undoes the strict umask of the tests' Ollama. Only its home folder and its key stay private.
+// Changing the modes is not enough, because Ollama creates more folders when it restarts.
+func (c *computer) givesOllamaTheUsualModes() {
+	const dir = "/etc/systemd/system/ollama.service.d"
+	c.root("mkdir -p " + dir + `; printf '[Service]\nUMask=022\n' >` + dir + "/umask.conf")
+	c.root("systemctl daemon-reload; systemctl reset-failed ollama; systemctl restart ollama")
+	c.root("chmod 755 ~ollama/.ollama && chmod -R go+rX ~ollama/.ollama/models")
+	c.loadsAnew("with the usual umask")
+}
+
+func (c *computer) wantOllamasHome(mode, when string) {
 	c.t.Helper()
-	c.installsWithoutTheCache(answeringYes("timeout 600 ollamamax install; true")) // timeout makes it a background job
-	c.installsWithoutTheCache(answeringYes("ollamamax install"))
-	c.root("ollamamax uninstall --force")
-	if text := c.root(answeringYes("ollamamax install --take-port=false")); !strings.Contains(text, "[y/N]") || !strings.Contains(text, sharedPrompts) {
-		c.t.Errorf("a first installation at a terminal:\n%s", text)
+	if got := strings.TrimSpace(c.root("stat -c %a ~ollama")); got != mode {
+		c.t.Errorf("%s: got the mode %s for Ollama's home folder, want %s", when, got, mode)
 	}
-	if text := c.root("ollamamax install"); strings.Contains(text, "KV cache") {
-		c.t.Errorf("the cache is on, and is offered again:\n%s", text)
-	}
-	c.loadsAnew("after the installation has turned the cache on")
-	patiently(c.t, "the node says that its cache is on", func() bool { return strings.HasSuffix(c.alice("ollamamax cache"), " on\n") })
 }
 
 func (c *computer) turnsTheCacheOnAndOff() {

@@ -11,10 +11,14 @@ func TestTheOverviewOffersFailover(t *testing.T) {
 	tower, ofTower := folderMember(t, "tower", settings)
 	write(t, ofStudio, "story", 2<<20, 1)
 	write(t, ofTower, "coder", 3<<20, 2)
+	write(t, ofStudio, "private", 4<<20, 3)
 	form(t, studio, tower)
 
 	browseAsOwner(t, studio, "failover-offer.mjs")
-	eventually(t, "each model has two replicas", func() bool {
+	eventually(t, "each chosen model has two replicas", func() bool {
 		return len(heldBy(t, studio, "story")) == 2 && len(heldBy(t, studio, "coder")) == 2
 	})
+	if holders := heldBy(t, studio, "private"); len(holders) != 1 {
+		t.Errorf("got the model that was left out on %v, want it only on studio", holders)
+	}
 }

@@ -49,6 +49,9 @@ func TestTheWebUIsSnippetsWorkFromAnotherMachine(t *testing.T) {
 		t.Errorf("an address works only on the node:\n%s", section)
 	}
 	variables := strings.Join(regexp.MustCompile(`\b[A-Z_]+=[^\s']+`).FindAllString(section, -1), "; ")
+	if want := "CLAUDE_CODE_ATTRIBUTION_HEADER=0"; !strings.Contains(variables, want) {
+		t.Errorf("got %s, want %s", variables, want)
+	}
 	const prompt = ` -d '{"model":"m","max_tokens":9,"messages":[{"role":"user","content":"Hello"}]}'`
 	for _, request := range []string{
 		`"$OPENAI_BASE_URL/chat/completions" -H "Authorization: Bearer $OPENAI_API_KEY"`,

@@ -12,7 +12,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -118,27 +117,32 @@ func homeWithPhone(t *testing.T, chromium string, startEngine func(*home, *machi
 	return h, phone
 }
 
-// TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower uses the web UI on a phone.
+// TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower uses the web UI on a phone, which has a network namespace of its own and
+// a user's API key. First mini, which serves the page, is unplugged during a response, and then the phone is offline during another one.
 func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	h, phone := homeWithPhone(t, chromium, func(h *home, m *machine) {
 		h.background(m, fakeBinary+" -listen 127.0.0.1:11434 -model story -token-gap 60ms -length 180")
 	})
+	delayTokens := func(delay string) {
+		for _, name := range []string{"mini", "studio", "tower"} {
+			h.within(h.machines[name].pid, `curl -sf 127.0.0.1:11434/_fault -d '{"kind": "slow", "delay": "`+delay+`"}'`)
+		}
+	}
+
+	// At this speed the response takes 100 s, so it cannot end before the plug is pulled, even on a busy machine.
+	delayTokens("500ms")
 	page := h.background(phone, "sh -c 'cd "+npm.dir+" && exec node goeson.mjs'")
-	eventually(t, "the first answer is being written", func() bool { return strings.Contains(page.output.String(), "away\n") })
+	page.needs(t, 0)
+	h.within(h.network, "ip link set mini down")
+	delayTokens("0s")
+
+	page.needs(t, 1)
 	h.within(h.network, "ip link set phone down")
 	time.Sleep(6 * time.Second) // longer than the web UI waits for news
 	h.within(h.network, "ip link set phone up")
-	var serves []string
-	eventually(t, "the answer is being written", func() bool {
-		serves = regexp.MustCompile(`now (\w+)\.`).FindStringSubmatch(page.output.String())
-		return serves != nil
-	})
-	h.within(h.network, "ip link set "+serves[1]+" down")
-	<-page.exited
-	eventually(t, "the phone says what it saw", func() bool { return strings.Contains(page.output.String(), "went on") || page.err != nil })
-	if page.err != nil {
+	if <-page.exited; page.err != nil {
 		t.Fatalf("%v\n%s", page.err, page.output)
 	}
 	t.Log(page.output)

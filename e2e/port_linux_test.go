@@ -128,14 +128,17 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 	}
 	clientsWork("before")
 
-	screen, err := c.answering("sudo ./ollamamax install", "y", "y", "n")
+	c.givesOllamaTheUsualModes()
+	screen, err := c.answering("sudo ./ollamamax install", "y", "y", "y")
 	if err != nil || strings.Count(screen, endOfQuestion) != 3 || !strings.Contains(screen, "Whoever can reach 0.0.0.0:11434") {
 		t.Fatalf("got %v, want three questions that name the callers:\n%s", err, screen)
 	}
 	t.Log(screen)
-	if !strings.Contains(screen, "cannot read Ollama's model folder") || !strings.Contains(screen, "chmod g+x ~ollama") {
-		t.Errorf("want the remedy for Ollama's private home folder:\n%s", screen)
+	if !strings.Contains(screen, "Let OllamaMax read Ollama's models?") || strings.Contains(screen, "cannot read Ollama's model folder") {
+		t.Errorf("want the offer for Ollama's private home folder, and a node that reads the models:\n%s", screen)
 	}
+	c.root("setpriv --reuid=ollamamax --regid=ollamamax --init-groups sh -c " +
+		"'cd ~ollama/.ollama && cat models/blobs/* >/dev/null && test ! -r id_ed25519 -a ! -w models -a ! -r ..'")
 	rows := 0
 	for line := range strings.Lines(screen[strings.LastIndex(screen, endOfQuestion):]) {
 		rows += (len(line) + 79) / 80
@@ -186,6 +189,7 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 	c.root("ollamamax uninstall")
 	c.wantOnPort("Ollama", "after uninstall")
 	clientsWork("afterwards")
+	c.wantOllamasHome("700", "after uninstall")
 	if left := missing(c.files(), files); strings.Contains(left, "ollamamax") {
 		t.Errorf("got these new files, want none of OllamaMax:\n%s", left)
 	}

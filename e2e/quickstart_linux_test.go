@@ -284,9 +284,12 @@ func TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed(t *testing.T) {
 	c.installOllama()
 	c.root("ln -s /opt/ollama/bin/ollama /usr/bin")
 	c.must(exec.Command("cp", binary, filepath.Join(c.tree, "home/alice")))
-	text, err := c.answering("sudo ./ollamamax install", "n", "n", "n")
-	if err != nil || strings.Count(text, endOfQuestion) != 3 || !strings.Contains(text, "To invite other devices") {
+	text, err := c.answering("sudo ./ollamamax install", "n", "n")
+	if err != nil || strings.Count(text, endOfQuestion) != 2 || !strings.Contains(text, "To invite other devices") {
 		t.Fatalf("%v\n%s", err, text)
+	}
+	if !strings.Contains(text, "cannot read Ollama's model folder") || strings.Contains(text, "chmod") {
+		t.Errorf("want a note about the model folder, and no commands for it:\n%s", text)
 	}
 	c.wantOnPort("Ollama", "after a no")
 	c.refuses("alice", "ollamamax invite phone", "`sudo ollamamax install --listen :11435`")

@@ -249,7 +249,7 @@ func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 	c.root("pkill -u alice -x ollamamax")
 	<-serve.exited
 
-	c.installsWithoutTheCache("umask 077; yes | ollamamax install --engine-url 127.0.0.1:11434")
+	c.installsUnasked("umask 077; yes | ollamamax install --engine-url 127.0.0.1:11434")
 	if text := c.alice("ollamamax config show"); !strings.Contains(text, "url: http://127.0.0.1:11434 # /etc/ollamamax/config.yaml") {
 		t.Errorf("the service does not use the engine that install has named:\n%s", text)
 	}
@@ -294,7 +294,11 @@ func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
 		t.Errorf("after the package's removal:\n%s", text)
 	}
 	c.root(deb)
-	c.asksForTheCache()
+	c.opensOllamasHome()
+	c.root("dpkg -r ollamamax")
+	c.wantOllamasHome("700", "after the package's removal")
+
+	c.root(deb + " && ollamamax install")
 	c.loadsWhateverIsDeleted()
 }
 

@@ -23,6 +23,7 @@ var mayImport = map[string][]string{
 	"internal/engine/slotfolder":        {"internal/lib/atomicfile"},
 	"internal/lib/input":                {}, // text only
 	"internal/lib/bounded":              {},
+	"internal/lib/gguffile":             {},
 	"internal/lib/plaintext":            {},
 	"internal/lib/sharedfile":           {},
 	"internal/lib/periodic":             {},
@@ -32,9 +33,10 @@ var mayImport = map[string][]string{
 	"internal/access":                   {"internal/netx/hostaddr", "internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
 	"internal/split":                    {"internal/cluster", "internal/engine", "internal/lib/rawjson"}, // a split model has an engine of its own
 	"internal/engine/runner":            {},
+	"internal/engine/manifestwatch":     {},
 	"internal/promptcache/delta":        {},
 	"internal/promptcache":              {"internal/cluster", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/promptcache/delta", "internal/engine/runner", "internal/engine/slotfolder"},
-	"internal/engine":                   {"internal/lib/logfile", "internal/cluster", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/rerank", "internal/netx/roundtrip", "internal/netx/socket"},
+	"internal/engine":                   {"internal/logfile", "internal/cluster", "internal/engine/manifestwatch", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/rerank", "internal/netx/httppool", "internal/netx/socket"},
 	"internal/fallback":                 {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
 	"internal/netx/localname":           {}, // mDNS only
 	"internal/history":                  {"internal/cluster", "internal/mesh/peercall", "internal/api"},
@@ -61,7 +63,7 @@ var mayImport = map[string][]string{
 	// Whether the owner lets the cluster have this machine, which is asked of the machine.
 	"internal/schedule/availability": {"internal/cluster", "internal/lib/atomicfile"},
 	"internal/lib/telemetry":         {},
-	"internal/netx/roundtrip":        {}, // connections only
+	"internal/netx/httppool":         {}, // connections only
 	"internal/netx/socket":           {},
 	"internal/lib/process":           {}, // of the machine
 	"internal/mesh":                  {"internal/cluster", "internal/netx/socket", "internal/lib/atomicfile", "internal/netx/hostaddr"},
@@ -89,9 +91,9 @@ var mayImport = map[string][]string{
 	"internal/member/admission":    {"internal/cluster"},
 	"internal/netx/connections":    {}, // of net/http only
 	"internal/member/join":         {"internal/cluster"},
-	"internal/split/lend":          {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/machine", "internal/mesh/peercall", "internal/lib/process", "internal/netx/socket"},
+	"internal/split/lend":          {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/machine", "internal/mesh/peercall", "internal/lib/process"},
 	"internal/selftest":            {"internal/cluster", "internal/api"},
-	"internal/rerank":              {"internal/lib/rawjson"},
+	"internal/rerank":              {"internal/lib/gguffile", "internal/lib/rawjson"},
 	"internal/window":              {"internal/cluster"},
 	"internal/portkeeper":          {"internal/cluster", "internal/netx/hostaddr"},
 	"internal/wake":                {"internal/cluster"},
@@ -99,20 +101,28 @@ var mayImport = map[string][]string{
 	"internal/config":              {"internal/netx/socket", "internal/history", "internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/portkeeper", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
 	"internal/node":                {"*"},
 	"internal/page":                {}, // files only
-	"internal/service":             {"internal/cluster", "internal/lib/atomicfile", "internal/supervisor", "internal/portkeeper", "internal/lib/detached"},
-	"internal/firewall":            {},
+	"internal/service":             {"internal/cluster", "internal/lib/atomicfile", "internal/supervisor", "internal/portkeeper", "internal/lib/detached", "internal/lib/com"},
+	"internal/firewall":            {"internal/lib/com"},
 	"internal/doctor":              {"internal/cluster", "internal/api", "internal/firewall"}, // values only
-	"cmd/ollamamax":                {"internal/firewall", "internal/netx/socket", "internal/history", "internal/node", "internal/portkeeper", "internal/portproxy", "internal/supervisor", "internal/connect", "internal/report", "internal/lib/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
+	"cmd/ollamamax":                {"internal/setup", "internal/firewall", "internal/netx/socket", "internal/history", "internal/node", "internal/portkeeper", "internal/portproxy", "internal/supervisor", "internal/connect", "internal/report", "internal/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
+
+	// The installer.
+	"internal/setup": {
+		"internal/api", "internal/cluster", "internal/config", "internal/connect", "internal/datadir", "internal/doctor", "internal/engine",
+		"internal/engine/slotfolder", "internal/firewall", "internal/lib/atomicfile", "internal/lib/input", "internal/logfile",
+		"internal/member", "internal/netx/hostaddr", "internal/node", "internal/portkeeper", "internal/service", "internal/supervisor",
+	},
 
 	// A client of a cluster, with the gateway's failover loop.
 	"internal/connect": {"internal/cluster", "internal/api", "internal/access", "internal/gateway", "internal/lib/atomicfile", "internal/lib/input", "internal/netx/hostaddr", "internal/netx/socket"},
 
 	// The process that holds Ollama's port. It must work without the node's settings and data.
-	"internal/portproxy": {"internal/access", "internal/portkeeper", "internal/netx/connections", "internal/netx/socket"},
+	"internal/portproxy": {"internal/access", "internal/portkeeper", "internal/netx/connections"},
 
 	// The parent of a per-user node on Windows.
 	"internal/supervisor":   {"internal/lib/atomicfile", "internal/lib/detached", "internal/portkeeper", "internal/portproxy"},
-	"internal/lib/detached": {},
+	"internal/lib/detached": {"internal/lib/com"},
+	"internal/lib/com":      {},
 
 	// The demo starts whole nodes as processes.
 	"internal/demo": {
@@ -121,11 +131,11 @@ var mayImport = map[string][]string{
 	},
 
 	// Bug reports.
-	"internal/lib/logfile": {},
-	"internal/report":      {"internal/cluster", "internal/api", "internal/lib/logfile", "internal/machine"},
+	"internal/logfile": {},
+	"internal/report":  {"internal/cluster", "internal/api", "internal/logfile", "internal/machine"},
 
 	// How the components of different nodes call each other.
-	"internal/mesh/peercall": {"internal/cluster", "internal/netx/roundtrip"},
+	"internal/mesh/peercall": {"internal/cluster", "internal/netx/httppool"},
 	"internal/lib/progress":  {}, // records of a pull, for several listeners
 	// A node's place in its cluster. member drives the parts that make a cluster.
 	"internal/member": {
@@ -134,7 +144,7 @@ var mayImport = map[string][]string{
 	},
 	"internal/control/gauges": {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
 	"internal/control/survey": {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/mesh", "internal/mesh/links"},
-	"internal/datadir":        {"internal/lib/logfile", "internal/engine", "internal/lib/atomicfile", "internal/consensus", "internal/split/lend", "internal/member", "internal/engine/slotfolder"}, // for the names of their files
+	"internal/datadir":        {"internal/logfile", "internal/engine", "internal/lib/atomicfile", "internal/consensus", "internal/split/lend", "internal/member", "internal/engine/slotfolder"}, // for the names of their files
 	"internal/split/planner":  {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/split"},
 	// The leader's work. Placement knows what is agreed and told, no files.
 	"internal/plan":           {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/lib/progress", "internal/plan/placement"},
@@ -144,14 +154,14 @@ var mayImport = map[string][]string{
 	"internal/models": {
 		"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/lib/progress", "internal/models/blob", "internal/models/check", "internal/models/exchange", "internal/models/install",
 		"internal/models/folder", "internal/models/gguf", "internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream",
-		"internal/models/scoring", "internal/rerank",
+		"internal/models/scoring", "internal/rerank", "internal/engine/manifestwatch",
 	},
 	"internal/models/manifest":     {"internal/cluster"},
 	"internal/models/registry":     {"internal/models/manifest", "internal/netx/hostaddr"},
 	"internal/models/upstream":     {"internal/models/manifest"},
 	"internal/models/install":      {"internal/cluster", "internal/models/manifest"},
 	"internal/models/folder":       {"internal/models/manifest"},
-	"internal/models/gguf":         {"internal/models/manifest", "internal/cluster"},
+	"internal/models/gguf":         {"internal/lib/gguffile", "internal/models/manifest", "internal/cluster"},
 	"internal/models/registrytest": {"internal/models/manifest"},
 	"internal/models/scoring":      {"internal/cluster", "internal/lib/atomicfile", "internal/models/blob", "internal/models/install", "internal/models/manifest", "internal/rerank"},
 	"internal/models/check":        {"internal/models/blob"},
@@ -162,7 +172,7 @@ var mayImport = map[string][]string{
 	"internal/clustertest":                  {"*"},
 	"internal/netx/memnet":                  {},
 	"internal/lib/testenv":                  {},
-	"internal/lib/tinymodel":                {},
+	"internal/lib/tinymodel":                {"internal/lib/gguffile"},
 	"internal/lib/tinymodel/testmodels":     {"internal/lib/tinymodel"},
 	"internal/engine/enginetest":            {"internal/engine/runner", "internal/engine/enginetest/sched"},
 	"internal/engine/enginetest/sched":      {},

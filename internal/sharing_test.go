@@ -32,7 +32,7 @@ var mayUseUnshared = []exception{
 	{"internal/split/lend/weights.go", "os.OpenFile", "it syncs the files of a server that has ended"},
 	{"internal/node/speeds.go", "os.Open", "it reads the node's own file"},
 	{"internal/node/split.go", "filepath.Glob", "it lists the node's own folders"},
-	{"cmd/ollamamax/install_questions.go", "os.OpenFile", "it opens the terminal"},
+	{"cmd/ollamamax/questions.go", "os.OpenFile", "it opens the terminal"},
 }
 
 var mayOpenAWindow = []exception{

@@ -40,7 +40,7 @@ main() {
 		return
 	fi
 	[[ ${1-} != --demo ]] || return 0
-	part models write_models embed.gguf "$(cat internal/lib/tinymodel/*.go)"
+	part models write_models embed.gguf "$(cat internal/lib/{gguffile,tinymodel}/*.go)"
 	[[ ${1-} != --short ]] || return 0
 	if can_build; then
 		module=tools program=ollama-0.33 part ollama-0.33 build_ollama bin/ollama-0.33 "$(cat tools/go.mod tools/go.sum)"

@@ -89,9 +89,10 @@ prepare-race: .cache/bin/testreport
 
 # Go's race detector crashes when two threads fire timers of one synctest bubble at once (golang/go#78156), so each package gets
 # one thread. The detector finds races by missing synchronization, and does not need goroutines to run at the same moment.
+# A package's tests take turns, because sharing this thread costs them a fifth more CPU time.
 run-race:
 	@echo '== Testing under the race detector'
-	@$(LONG) $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 6 $(LONGEST) $(CONCURRENT)
+	@$(LONG) $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 1 $(LONGEST) $(CONCURRENT)
 
 prepare-sim: .cache/bin/testreport clients
 	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING) $(SEQUENTIAL_LONG)
@@ -99,7 +100,7 @@ prepare-sim: .cache/bin/testreport clients
 run-sim:
 	@echo '== Running the long simulations'
 	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) -timeout 80m $(SCENARIOS)
-	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh testenv.Computes cmd internal)' $(COMPUTING)
+	@$(PARTS) $(PLAIN) $(REPORT) $(SIMULATED) -run '$(shell tools/tests-that-call.sh testenv.Computes cmd internal)' $(COMPUTING)
 	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh 'testenv.Long|testenv.Computes' internal)' $(SEQUENTIAL_LONG)
 
 prepare-browser prepare-releases: prepare-e2e

@@ -91,7 +91,7 @@ build() {
 	(make_parts)
 
 	say "building the program and the tests' own programs"
-	for_windows "$builds" go build -ldflags '-s -w' -o "$builds/" ./e2e/windows/programs/{admin,env,hold,llama-server,netsh,probe,recorder}
+	for_windows "$builds" go build -ldflags '-s -w' -o "$builds/" ./e2e/windows/programs/{admin,env,hold,llama-server,netsh,probe,recorder,slowlist}
 	for_windows "$builds" go build -ldflags '-s -w -H windowsgui' -o "$builds/" ./e2e/windows/programs/{app,explorer}
 	go build -ldflags '-s -w' -o "$builds/" ./e2e/windows/programs/llama-server
 	[[ -n ${OLLAMAMAX_BINARY-} ]] || (build_program)

@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -42,6 +43,13 @@ func listArgs(cmd *cobra.Command, args []string) error {
 	return noArgs(cmd, args)
 }
 
+// similarCommands returns the subcommands whose names resemble a word. It leaves out those that remove something, because a similar
+// spelling does not show that the user wants that.
+func similarCommands(cmd *cobra.Command, word string) []string {
+	removals := []string{"remove", "rm", "leave", "revoke"}
+	return slices.DeleteFunc(cmd.SuggestionsFor(word), func(name string) bool { return slices.Contains(removals, name) })
+}
+
 // hintFor says what to run instead of a subcommand that other tools have and cmd does not. It returns "" for any other word.
 func hintFor(cmd *cobra.Command, word string) string {
 	switch strings.TrimPrefix(cmd.CommandPath()+" "+word, "ollamamax ") {
@@ -49,6 +57,9 @@ func hintFor(cmd *cobra.Command, word string) string {
 		return ollamaCommandHint(cmd.Context(), word+" MODEL")
 	case "cp":
 		return ollamaCommandHint(cmd.Context(), "cp SOURCE DESTINATION")
+	case "move", "mv":
+		return "to move a model, run `ollamamax place MODEL --also NODE`, and once that copy is complete, " +
+			"`ollamamax place MODEL --remove OLD_NODE`"
 	case "restart":
 		return fmt.Sprintf("to restart the service, run `%s`", thisService().Restart)
 	case "join", "nodes add", "nodes join":

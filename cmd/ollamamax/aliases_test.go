@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"regexp"
 	"runtime"
 	"strings"
 	"testing"
@@ -73,12 +74,24 @@ func TestACommandOfAnotherToolGetsAHint(t *testing.T) {
 		"reserve --for 2h": "`ollamamax drain --for 3h`", "unreserve": "`ollamamax undrain NODE`",
 		"node drain mini": "`ollamamax drain NODE`", "model pull m": "`ollamamax pull MODEL`",
 		"node rm mini": "`ollamamax remove NODE`", "user add ann": "`ollamamax invite NAME`", "stauts": "did you mean status?",
+		"move m mini": "`ollamamax place MODEL --also NODE`", "mv": "`ollamamax place MODEL --also NODE`",
 	} {
 		cmd := root()
 		cmd.SetArgs(strings.Fields(line))
 		err := cmd.ExecuteContext(t.Context())
 		if !errors.As(err, new(usageError)) || !strings.Contains(err.Error(), want) || strings.Contains(err.Error(), "secret") {
 			t.Errorf("%s: %v", line, err)
+		}
+	}
+}
+
+func TestAnUnknownWordNeverSuggestsARemoval(t *testing.T) {
+	for _, line := range []string{"move", "remote", "save", "lease", "vm", "engine move", "user move", "key invoke"} {
+		cmd := root()
+		cmd.SetArgs(strings.Fields(line))
+		err := cmd.ExecuteContext(t.Context())
+		if !isUsageError(err) || regexp.MustCompile(`did you mean (remove|rm|leave|revoke)\?`).MatchString(err.Error()) {
+			t.Errorf("%s: got %v, want a usage error that suggests no removal", line, err)
 		}
 	}
 }

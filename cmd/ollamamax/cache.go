@@ -35,7 +35,7 @@ func printCaches(w *tabwriter.Writer, l api.Nodes) {
 	}
 
 	if advice != "" {
-		fmt.Fprint(w, "\n"+advice+"This table updates within 15 s.\n")
+		fmt.Fprint(w, "\n"+cluster.WhatCacheDoes+"\n"+advice+"This table updates within 15 s.\n")
 	}
 }
 

@@ -48,7 +48,8 @@ func TestTheTimeLostWithoutTheCacheIsShownWhicheverNodeWasAsked(t *testing.T) {
 				if got := b.Sees("a").CacheOff.Seconds; got < again*8/10 || got > again*11/10 {
 					t.Errorf("%d s are reported, and %d s were lost", got, again)
 				}
-				command(t, b, "doctor", 0, "WARN  a: its persistent KV cache is off, and processing prompts again has cost", "`sudo ollamamax cache on` on a")
+				command(t, b, "doctor", 0, "WARN  a: its persistent KV cache is off, and processing prompts again has cost",
+					"unencrypted", "`sudo ollamamax cache on` on a")
 			})
 		})
 	}

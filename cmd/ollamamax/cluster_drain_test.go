@@ -3,6 +3,7 @@ package main
 import (
 	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"testing"
@@ -44,6 +45,12 @@ func TestNoCopyIsOfferedFromAnOfflineNode(t *testing.T) {
 		time.Sleep(time.Minute)
 		command(l.t, l.a, "remove c --copy", 1, "only c can serve m", "that node is offline")
 		l.wantNoCopy("m")
+
+		// The question at a terminal needs the details of the node's refusal.
+		_, err := l.a.API().Do(t.Context(), "DELETE", "/api/v1/nodes/c", nil)
+		if got, ok := errors.AsType[*api.Error](err); !ok || got.LastReplicas == nil || !got.LastReplicas.Offline {
+			l.t.Errorf("got %#v, want a refusal which says that the node is offline", err)
+		}
 	})
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 )
 
@@ -346,7 +347,7 @@ func (h *household) call(way wayIn, entry, user, method, path string, body any) 
 	case onOllamasPort, atNameOnPort:
 		base, key = "http://"+takenPort, ""
 	case throughConnect:
-		host, base, key = h.laptop(entry, user).host, "http://"+ollamaAddress, ""
+		host, base, key = h.laptop(entry, user).host, "http://"+netx.UsualOllama, ""
 	}
 
 	var text []byte
@@ -396,7 +397,7 @@ func (h *household) laptop(entry, user string) *laptop {
 		Log:     slog.New(slog.DiscardHandler),
 	})
 	h.must(err)
-	listener, err := l.host.Listen("tcp", ollamaAddress)
+	listener, err := l.host.Listen("tcp", netx.UsualOllama)
 	h.must(err)
 
 	var serving sync.WaitGroup

@@ -10,6 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 func aloneWithModel(s *clustertest.Setup) {
@@ -26,11 +27,23 @@ func joinAsAlice(t *testing.T, n *clustertest.Node, token, answer string) (joine
 	return joinWithBackupIn(t, t.TempDir(), n, token, answer)
 }
 
+// userWith returns a user who reads and answers these questions.
+func userWith(ask *questions) commandsUser {
+	return commandsUser{out: ask.out, remarks: ask.out, ask: func() *questions { return ask }}
+}
+
+// joinerWith returns the join of an `install` that alice runs.
+func joinerWith(ask *questions, backupFolder string) setup.Joiner {
+	host := thisHost()
+	host.Account = service.InstallingUser{Name: "alice"}
+	user := userWith(ask)
+	return setup.Joiner{Host: host, User: user, Commands: setupCommands{user: user}, BackupFolder: backupFolder}
+}
+
 func joinWithBackupIn(t *testing.T, folder string, n *clustertest.Node, token, answer string) (joined bool, said string) {
 	var out strings.Builder
 	ask := questions{in: strings.NewReader(answer), out: &out, attended: answer != ""}
-	consent := joinConsent{ask: &ask, out: &out, installer: service.InstallingUser{Name: "alice"}, backupFolder: folder}
-	joined, err := join(t.Context(), n.API(), token, consent)
+	joined, err := joinerWith(&ask, folder).Join(t.Context(), n.API(), token)
 	if err != nil {
 		out.WriteString(err.Error())
 	}

@@ -443,6 +443,11 @@ func TestWithoutAQuorumAUserOfConnectCanAddModelsButNotDeleteThem(t *testing.T) 
 		c.Node("nas").Start()
 		for _, model := range []string{"created:1", "pulled:1"} {
 			c.Await("a replica of "+model, func() bool { return heldBy(c.Node("pc"), model) == "mac pc" })
+			// The leader may finish its copy before pc has its answer. Until then, the model counts as pc's original.
+			c.AwaitWithin(news, "pc to give "+model+" to the cluster", func() bool {
+				held, _ := c.Node("pc").View().SelfNode().Model(model)
+				return held.Placed
+			})
 			if got := h.send(throughConnect, "pc", "alice", rmModel, model); got.hasFailed {
 				t.Errorf("rm %s with a quorum: got %s, want success", model, got)
 			}

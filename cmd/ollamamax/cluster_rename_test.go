@@ -17,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // wantName fails the test unless every running node knows a node by this name.
@@ -211,10 +212,8 @@ func TestANewPCTakesOverTheNameOfTheDeadOneInEitherOrder(t *testing.T) {
 					c.Await("gaming-2 to report", func() bool { return a.Sees("gaming-2").DesiredName == "gaming" })
 					const advice = "If gaming-2 replaces gaming, run `ollamamax remove gaming"
 					command(t, a, "doctor", 1, "WARN  gaming-2", advice)
-					var installed strings.Builder
-					printMembership(&installed, pc.Status(), true)
-					if !strings.Contains(installed.String(), advice) {
-						t.Errorf("install says %q", &installed)
+					if said := setup.MembershipText(pc.Status(), true); !strings.Contains(said, advice) {
+						t.Errorf("install says %q", said)
 					}
 					command(t, a, "remove gaming", 0, "run `ollamamax rename gaming-2 gaming")
 					time.Sleep(news)

@@ -8,6 +8,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // calm is the time after which the failure detector has forgotten a late heartbeat.
@@ -24,6 +25,7 @@ func stallUntilAvoided(c *clustertest.Cluster, stalled, viewer *clustertest.Node
 }
 
 func TestALateHeartbeatChangesRoutingButRaisesNoAlarm(t *testing.T) {
+	testenv.Computes(t)
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Start(3)
 		leader, busy := c.Leader(), c.Followers()[0]

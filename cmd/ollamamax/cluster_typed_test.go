@@ -22,6 +22,7 @@ func TestADashReadsASecretFromStandardInput(t *testing.T) {
 	}{
 		{"status --token -", "\n", exitUsage, "has no API key"},
 		{"status --token -", strings.Repeat("x", maxPipedSecret+1), exitUsage, "has no API key"},
+		{"status --token -", "k\x00e\x00y\x00", 1, "UTF-16 without a byte order mark"},
 		{"serve --join - --config /no/such/file", "", exitUsage, "has no join token"},
 		{"install --join -", "omx1-abc\n", exitUsage, "incomplete"},
 		{"restore - --token -", "x", exitUsage, "only one value"},

@@ -17,6 +17,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/config"
+	"github.com/ollamamax/ollamamax/internal/lib/input"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
@@ -152,7 +153,7 @@ func showWithoutNode(cmd *cobra.Command, why error) error {
 	file := ""
 	what := "the defaults"
 	if s := thisService(); s.Installed() {
-		if _, err := config.Read(s.Config); err == nil {
+		if _, err := config.Read(s.Config); err == nil || errors.Is(err, input.ErrEncoding) {
 			file = s.Config
 			what = "the settings in " + s.Config
 		}

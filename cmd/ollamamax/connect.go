@@ -12,7 +12,6 @@ import (
 	"path/filepath"
 	"runtime"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
@@ -20,10 +19,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/connect"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
-	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 func connectCommand() *cobra.Command {
@@ -53,7 +52,7 @@ func connectCommand() *cobra.Command {
 				return runConnectService(cmd.Context(), cfg)
 			}
 			cfg.Log = connectLog(cmd, cmd.ErrOrStderr())
-			return runConnect(cmd.Context(), cfg, config.ListenAddress(listen, ollamaPort))
+			return runConnect(cmd.Context(), cfg, config.ListenAddress(listen, netx.OllamaPort))
 		},
 	}
 
@@ -72,7 +71,7 @@ func defaultConnectDir() string { return config.Default().Node.DataDir + "-conne
 
 // onlyConnects reports whether this machine has run connect but no node, and returns connect's data directory.
 func onlyConnects() (dir string, only bool) {
-	if hasConnectService() {
+	if thisHost().HasConnectService() {
 		return connectService().Data, true
 	}
 
@@ -125,7 +124,7 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 
 	address := hostaddr.Local(listener.Addr().String())
 	example := "ollama list"
-	if address != ollamaAddress {
+	if address != netx.UsualOllama {
 		// At any other address, the ollama command needs OLLAMA_HOST.
 		example = cluster.OllamaAt(runtime.GOOS, "http://"+address, "list")
 	}
@@ -134,33 +133,18 @@ func runConnect(ctx context.Context, cfg connect.Config, listen string) error {
 	return c.Serve(ctx, listener)
 }
 
-const (
-	ollamaPort       = service.OllamaPort
-	ollamaAddress    = "127.0.0.1:" + ollamaPort
-	alternateAddress = "127.0.0.1:11435"
-)
+const alternateAddress = "127.0.0.1:11435"
 
 // listenAsOllama listens on the given address. Without one, it takes Ollama's address if that is free, and the next port otherwise.
 func listenAsOllama(ctx context.Context, cfg connect.Config, given string) (net.Listener, error) {
 	if given != "" {
 		return cfg.Network.Listen("tcp", given)
 	}
-	if listener, err := listenIfUnused(ctx, cfg.Network, ollamaAddress); err == nil {
+	if listener, err := setup.ListenIfUnused(ctx, cfg.Network, netx.UsualOllama); err == nil {
 		return listener, nil
 	}
 
 	cfg.Log.Warn("port 11434 is in use, probably by a local Ollama, so the cluster gets port 11435; " +
 		"quit that Ollama and start again to use 11434")
-	return listenIfUnused(ctx, cfg.Network, alternateAddress)
-}
-
-// listenIfUnused listens on an address unless a program already accepts connections there. macOS and Windows would otherwise let it take
-// the loopback address from a program that listens on all addresses.
-func listenIfUnused(ctx context.Context, network netx.Network, addr string) (net.Listener, error) {
-	dial := netx.DialWithin(network, time.Second)
-	if conn, err := dial(ctx, "tcp", addr); err == nil {
-		_ = conn.Close()
-		return nil, errors.New(addr + " is in use")
-	}
-	return network.Listen("tcp", addr)
+	return setup.ListenIfUnused(ctx, cfg.Network, alternateAddress)
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"slices"
 	"strings"
 	"testing"
 )
@@ -10,7 +11,7 @@ var generatedLists = []string{"docs/reference/commands.md", "docs/reference/rout
 
 // A word is whatever stands between spaces, as for wc -w, so code and the bars of tables count too.
 func TestTheManualIsShortEnoughToRead(t *testing.T) {
-	const maxPages, maxWords, maxReadmeWords = 32, 28_000, 1_200
+	const maxPages, maxWords, maxReadmeWords = 32, 26_000, 1_200
 
 	pages := textsOf(t, "docs/*.md", "docs/*/*.md")
 	for _, file := range generatedLists {
@@ -28,5 +29,19 @@ func TestTheManualIsShortEnoughToRead(t *testing.T) {
 	}
 	if readmeWords == 0 || readmeWords > maxReadmeWords {
 		t.Errorf("got %d words in README.md, want at most %d", readmeWords, maxReadmeWords)
+	}
+}
+
+func TestTheDesignIsShortAndBeginsWithTheMapAndARequest(t *testing.T) {
+	const maxBytes = 20_000
+
+	page := textsOf(t, "DESIGN.md")["DESIGN.md"]
+	if len(page) > maxBytes {
+		t.Errorf("got %d bytes, want at most %d: move details into the README.md of their package", len(page), maxBytes)
+	}
+
+	got, want := anchorsOf(page), []string{"design", "where-to-find-what", "a-request"}
+	if len(got) < len(want) || !slices.Equal(got[:len(want)], want) {
+		t.Errorf("got the headings %q, want %q first", got, want)
 	}
 }

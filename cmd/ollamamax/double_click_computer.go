@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
-	"github.com/ollamamax/ollamamax/internal/service"
 	"github.com/ollamamax/ollamamax/internal/supervisor"
 )
 
@@ -20,7 +19,7 @@ func unfinishedMark() string { return filepath.Join(os.TempDir(), "unfinished-ol
 
 func (thisComputer) inspect(ctx context.Context) installState {
 	s := thisService()
-	if hasConnectService() {
+	if thisHost().HasConnectService() {
 		return installState{kind: installedConnect}
 	}
 	if !s.Installed() {
@@ -28,11 +27,12 @@ func (thisComputer) inspect(ctx context.Context) installState {
 	}
 
 	_, err := os.Stat(unfinishedMark())
+	version, nodes := thisHost().InstalledNode(ctx)
 	found := installState{
 		kind:         installedForUs,
-		node:         stateOfNode(ctx, s),
-		version:      findOldService(ctx, s).version,
-		isUnfinished: err == nil || service.AppMoveWasInterrupted(),
+		node:         stateOfNode(nodes),
+		version:      version,
+		isUnfinished: err == nil || thisHost().AppMoveWasInterrupted(),
 	}
 	if !s.IsPerUser() && s.CheckInstallable() != nil {
 		found.kind = installedByAdmin
@@ -40,8 +40,8 @@ func (thisComputer) inspect(ctx context.Context) installState {
 	return found
 }
 
-func stateOfNode(ctx context.Context, s service.Service) nodeState {
-	switch len(serviceStatus(ctx, s, versionTimeout).Nodes) {
+func stateOfNode(nodesInCluster int) nodeState {
+	switch nodesInCluster {
 	case 0:
 		return nodeStopped
 	case 1:
@@ -84,7 +84,7 @@ func (thisComputer) startNode(ctx context.Context) error {
 	if err := supervisor.Start(s.Program); err != nil {
 		return fmt.Errorf("start the node: %w", err)
 	}
-	_, _, err := serviceClient(ctx, s)
+	_, _, err := thisHost().ServiceClient(ctx, s)
 	return err
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // typist is a keyboard whose user pastes the next reply, and presses Enter, whenever the program waits for a line.
@@ -53,7 +54,7 @@ func (c *fakeComputer) install(_ context.Context, join pastedJoin) error {
 	action := map[string]string{"": "install", c.goodToken: "join"}[join.token]
 	if action == "" {
 		c.done = append(c.done, "refused")
-		return joinFailure("windows", &api.Error{Code: cluster.ErrorCode(cluster.ErrTokenExpired)})
+		return setup.JoinFailure("windows", &api.Error{Code: cluster.ErrorCode(cluster.ErrTokenExpired)})
 	}
 
 	c.done = append(c.done, strings.TrimSpace(action+" "+join.listen))
@@ -169,7 +170,7 @@ func TestAWindowThatClosesAtTheFirstQuestionInstallsNothing(t *testing.T) {
 	}
 }
 
-func TestAWindowAsksOnlyWhatIsNeededAndOnlyOnce(t *testing.T) {
+func TestAWindowAsksEachQuestionOnlyOnce(t *testing.T) {
 	var out strings.Builder
 	keys := &typist{waiting: []string{"y"}, replies: []string{"n", "y"}}
 	cmd := installCommand()
@@ -177,12 +178,11 @@ func TestAWindowAsksOnlyWhatIsNeededAndOnlyOnce(t *testing.T) {
 	ask := questionsAt(cmd)
 
 	got := []bool{
-		ask.offers(t.Context(), "", "Optional?"),
 		ask.agrees(t.Context(), "", "First?"),
 		ask.agrees(t.Context(), "", "First?"),
 		ask.agrees(t.Context(), "", "Second?"),
 	}
-	if diff := cmp.Diff([]bool{false, false, false, true}, got); diff != "" || strings.Count(out.String(), "?") != 2 {
+	if diff := cmp.Diff([]bool{false, false, true}, got); diff != "" || strings.Count(out.String(), "?") != 2 {
 		t.Errorf("want two questions, and these answers (-want +got):\n%s\n%s", diff, &out)
 	}
 }

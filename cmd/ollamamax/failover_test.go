@@ -6,12 +6,14 @@ import (
 	"net/http"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"time"
 
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // simulateFailover runs a test in which b is the only node that takes copies of a's models. Each node has taken over Ollama's port.
@@ -27,17 +29,24 @@ func simulateFailover(t *testing.T, test func(l *library)) {
 func (l *library) endsJoin(n *clustertest.Node, answer string) string {
 	l.t.Helper()
 	var out strings.Builder
-	ask := &questions{in: strings.NewReader(answer), out: &out, attended: true}
+	ask := &questions{in: iotest.OneByteReader(strings.NewReader(answer)), out: &out, attended: true}
 	if err := (failoverDialog{c: n.API(), out: &out, ask: ask}).afterJoin(l.t.Context()); err != nil {
 		l.t.Fatalf("%v\n%s", err, &out)
 	}
 	return out.String()
 }
 
-// ollama sends a request about a model to an address on a node's machine.
+// ollama is askOllama for a request that must succeed.
 func (l *library) ollama(n *clustertest.Node, method, url, model string) {
 	l.t.Helper()
+	wantStatus(l.t, l.askOllama(n, method, url, model), http.StatusOK)
+}
+
+// askOllama sends a request about a model to an address on a node's machine, as the command `ollama` does.
+func (l *library) askOllama(n *clustertest.Node, method, url, model string) clustertest.Response {
+	l.t.Helper()
 	request, _ := http.NewRequest(method, "http://"+url, strings.NewReader(`{"model":"`+model+`","stream":false}`))
+	request.Header.Set("User-Agent", "ollama/0.40.4")
 	response, err := n.HTTP().Do(request)
 	if err != nil {
 		l.t.Fatal(err)
@@ -45,7 +54,7 @@ func (l *library) ollama(n *clustertest.Node, method, url, model string) {
 	defer response.Body.Close()
 
 	text, _ := io.ReadAll(response.Body)
-	wantStatus(l.t, clustertest.Response{Status: response.StatusCode, Body: string(text)}, http.StatusOK)
+	return clustertest.Response{Status: response.StatusCode, Body: string(text)}
 }
 
 func wantParts(t *testing.T, got string, parts ...string) {
@@ -162,6 +171,7 @@ func TestFailoverCopiesOnlyWhatTheUserHasAgreedTo(t *testing.T) {
 }
 
 func TestTwoHundredModelsAreCopiedAFewAtATime(t *testing.T) {
+	testenv.Computes(t)
 	simulateFailover(t, func(l *library) {
 		const count = 200
 		for i := range count - 1 {

@@ -11,7 +11,7 @@ import (
 
 func TestAnOfferListsNamesWithTheSameWeightsTogether(t *testing.T) {
 	var out strings.Builder
-	failoverDialog{out: &out, hasAgreed: true}.agrees(t.Context(), api.Failover{Copies: []api.FailoverCopy{
+	failoverDialog{out: &out, hasAgreed: true}.agreedCopies(t.Context(), api.Failover{Copies: []api.FailoverCopy{
 		{Model: "base", From: "a", To: "b", Size: 145e6, ModelSize: 145e6},
 		{Model: "tuned", From: "a", To: "b", Size: 292, ModelSize: 145e6, SharesWith: "base"},
 	}})

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 func TestTheJoinTokenIsPrintedOnce(t *testing.T) {
@@ -51,9 +52,8 @@ func TestServeGivesTheLineForTheOllamaCommandIfItNeedsAKey(t *testing.T) {
 func TestInstallSaysThatTheNodeHasJoined(t *testing.T) {
 	status := api.Status{Self: "2", Nodes: []*cluster.Node{{ID: "1", Name: "pc"}, {ID: "2", Name: "pc-2"}}}
 	for joined, want := range map[bool]string{true: "has joined the cluster as pc-2.", false: "already a member of the cluster as pc-2."} {
-		var out strings.Builder
-		if printMembership(&out, status, joined); !strings.Contains(out.String(), want) {
-			t.Errorf("%q, want %q", &out, want)
+		if got := setup.MembershipText(status, joined); !strings.Contains(got, want) {
+			t.Errorf("%q, want %q", got, want)
 		}
 	}
 }

@@ -4,17 +4,17 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
+	"io"
+	"slices"
 
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
-
-// reportTimeout is how long a join waits for the models of this node's engine and of the other nodes, before it offers copies.
-const reportTimeout = 5 * time.Second
 
 func addReplicateFlag(cmd *cobra.Command) {
 	cmd.Flags().Bool("replicate", false, "with --join: copy the models that only one node has, as 'ollamamax failover --yes' does")
@@ -32,12 +32,11 @@ func agreesToReplicate(cmd *cobra.Command) bool {
 	return agrees
 }
 
-// endJoin offers failover, and then says which models this node will still lack.
-func (in *installation) endJoin(ctx context.Context, c *api.Client, status api.Status, joined bool) error {
-	dialog := failoverDialog{c: c, out: in.cmd.OutOrStdout(), ask: &questions{}, hasAgreed: agreesToReplicate(in.cmd)}
-	// A double click asks as little as it can, and the web UI that it opens makes the same offer.
-	if joined && windowOf(ctx) == nil {
-		dialog.ask = in.joinConsent().ask
+// OfferFailover offers failover, and then says which models this node will still lack.
+func (s setupCommands) OfferFailover(ctx context.Context, c *api.Client, status api.Status, hasJoined bool) error {
+	dialog := failoverDialog{c: c, out: s.user.out, ask: &questions{}, hasAgreed: agreesToReplicate(s.cmd)}
+	if hasJoined {
+		dialog.ask = s.user.ask()
 	}
 	if err := dialog.afterJoin(ctx); err != nil {
 		return fmt.Errorf("this node is in the cluster, but failover is not set up: %w", err)
@@ -52,7 +51,7 @@ func (in *installation) endJoin(ctx context.Context, c *api.Client, status api.S
 func (d failoverDialog) afterJoin(ctx context.Context) error {
 	canAgree := d.hasAgreed || d.ask.canAsk()
 	if canAgree {
-		awaitReports(ctx, d.c)
+		setup.AwaitReports(ctx, d.c)
 	}
 
 	// A failed request is an error only with --replicate. Otherwise the join succeeds, and `status` later shows what has no failover.
@@ -72,41 +71,22 @@ func (d failoverDialog) afterJoin(ctx context.Context) error {
 		if len(offer.Copies) == 0 {
 			return nil
 		}
-		if d.agrees(ctx, offer) {
-			return d.accept(ctx, offer)
+		if copies := d.agreedCopies(ctx, offer); len(copies) > 0 {
+			return d.accept(ctx, copies)
 		}
 	}
 	fmt.Fprintln(d.out, withoutFailoverText(count))
 	return nil
 }
 
-// awaitReports returns the status once this node knows the models of all live nodes, or after reportTimeout. Its own Ollama may have just
-// restarted.
-func awaitReports(ctx context.Context, c *api.Client) (last api.Status) {
-	ctx, cancel := context.WithTimeout(ctx, reportTimeout)
-	defer cancel()
+// printMissingModels says which models a node that has just joined lacks, and how to copy them.
+func printMissingModels(ctx context.Context, out io.Writer, c *api.Client, status api.Status) {
+	// The join has succeeded even if the list is not available, and `doctor` repeats the advice.
+	var list api.Models
+	_ = c.Get(ctx, "/api/v1/models", &list)
 
-	for {
-		var status api.Status
-		if c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
-			return last
-		}
-		if allHaveReported(status) {
-			return status
-		}
-		last = status
-		periodic.Sleep(ctx, startPollInterval)
+	self := slices.DeleteFunc(slices.Clone(status.Nodes), func(n *cluster.Node) bool { return n.ID != status.Self })
+	for _, f := range doctor.SuggestForNewNodes(self, list.Models) {
+		fmt.Fprintf(out, "\n%s.\n%s.\n", plaintext.Capital(f.What), f.Remedy)
 	}
-}
-
-func allHaveReported(status api.Status) bool {
-	for _, n := range status.Nodes {
-		// After a restart, this node knows the others from its files, and suspects each until its first heartbeat.
-		isUnknown := n.Version == "" || n.Condition == cluster.Suspect
-		awaitsEngine := n.Condition != cluster.Dead && n.Engine != nil && n.Engine.Condition != cluster.EngineReady
-		if isUnknown || awaitsEngine {
-			return false
-		}
-	}
-	return true
 }

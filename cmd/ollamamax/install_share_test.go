@@ -7,13 +7,14 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // asksToShare returns what `install` prints about sharing on a node, if the user types an answer.
 func (l *library) asksToShare(n *clustertest.Node, answer string) string {
 	l.t.Helper()
 	var out strings.Builder
-	if err := offerSharing(l.t.Context(), n.API(), &questions{in: strings.NewReader(answer), out: &out, attended: true}); err != nil {
+	if err := setup.OfferSharing(l.t.Context(), n.API(), userWith(&questions{in: strings.NewReader(answer), out: &out, attended: true})); err != nil {
 		l.t.Fatal(err)
 	}
 	time.Sleep(2 * time.Second)
@@ -37,7 +38,7 @@ func TestInstallAsksOnceWhetherToShareModelsWithAnotherMachinesDevices(t *testin
 			if got := l.a.Sees(tc.node.Name).Sharing; got != tc.want {
 				l.t.Errorf("after %q, got %q, want %q", tc.answer, got, tc.want)
 			}
-			if got := l.asksToShare(tc.node, "y\n") + undecidedSharingText(tc.node.Status()); got != "" {
+			if got := l.asksToShare(tc.node, "y\n") + setup.UndecidedSharingText(tc.node.Status()); got != "" {
 				l.t.Errorf("after an answer, got %q, want neither a question nor a note", got)
 			}
 		}

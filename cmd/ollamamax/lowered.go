@@ -17,12 +17,12 @@ import (
 const leavePath = "/api/v1/cluster/leave"
 
 // removeNode sends the request with which a node leaves the cluster. It also warns of the models whose desired replicas the removal
-// lowers, and names the node that is waiting for the removed node's name.
+// lowers, names the node that is waiting for the removed node's name, and says which secrets an offline node takes with it.
 func removeNode(ctx context.Context, cmd *cobra.Command, c *api.Client, method, path string, replicate, force bool) error {
 	// The messages are prepared first, because after the removal no placement names the node.
-	name := leavingNode(ctx, c, path)
-	warnings := loweredReplicas(ctx, c, name)
-	successor := successorNote(ctx, c, name)
+	n := leavingNode(ctx, c, path)
+	warnings := loweredReplicas(ctx, c, n.Name)
+	successor := successorNote(ctx, c, n.Name)
 
 	if err := requestRemoval(ctx, cmd, c, method, path, replicate, force); err != nil {
 		return err
@@ -34,15 +34,32 @@ func removeNode(ctx context.Context, cmd *cobra.Command, c *api.Client, method, 
 	for _, text := range warnings {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning: "+plaintext.Line(text))
 	}
+	if n.Condition == cluster.Dead {
+		fmt.Fprint(cmd.ErrOrStderr(), lostSecretsNote(n))
+	}
 	return nil
 }
 
-// leavingNode returns the name of the node that a request to this path removes, or "" if it is unknown.
-func leavingNode(ctx context.Context, c *api.Client, path string) string {
+// lostSecretsNote lists the secrets that still work for whoever has a removed node's disk. The node itself had only the hashes of the
+// cluster's API keys, and its identity, its join tokens and the sessions that it has signed end with its removal. The cluster does not know
+// which API keys the programs on that machine were given.
+func lostSecretsNote(n *cluster.Node) string {
+	text := "note: If " + plaintext.Line(n.Name) + " was lost or stolen, replace the secrets on its disk. " +
+		"The node had only hashes of the cluster's API keys, but these still work:\n" +
+		"  - API keys that you gave to programs on it: see `ollamamax key list`, and run `ollamamax key rotate KEY`\n"
+	for _, e := range n.OtherEngines {
+		text += "  - " + plaintext.Line(fmt.Sprintf("the API key of its engine %s (%s), if it has one", e.Engine.Name, e.Engine.Site.Address())) + "\n"
+	}
+	return text + "  - secrets in its configuration file, such as engine.api_key, or cluster.secret, with which anybody can join\n" +
+		"  - its Ollama's key, if it was signed in: delete that at ollama.com/settings/keys\n"
+}
+
+// leavingNode returns the node that a request to this path removes. It has no name if it is unknown.
+func leavingNode(ctx context.Context, c *api.Client, path string) *cluster.Node {
 	if path == leavePath {
 		var status api.Status
 		if c.Get(ctx, "/api/v1/cluster/status", &status) != nil {
-			return ""
+			return &cluster.Node{}
 		}
 		path = "/api/v1/nodes/" + url.PathEscape(string(status.Self))
 	}
@@ -50,7 +67,7 @@ func leavingNode(ctx context.Context, c *api.Client, path string) string {
 	// If this request fails, the removal itself reports what is wrong.
 	var n cluster.Node
 	_ = c.Get(ctx, path, &n)
-	return n.Name
+	return &n
 }
 
 // loweredReplicas returns a warning for each model whose desired replicas drop when the named node is removed, because its placement allows

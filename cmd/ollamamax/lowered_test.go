@@ -26,3 +26,21 @@ func TestRemovingANodeNamesTheModelsThatLoseAReplica(t *testing.T) {
 		}
 	}
 }
+
+func TestRemovingAnOfflineNodeNamesItsSecrets(t *testing.T) {
+	const engines = `"other_engines":[{"engine":{"name":"openrouter","site":{"host":"openrouter.ai","port":"443"}}}]`
+	n := startRoutes(t, map[string]string{
+		"GET /api/v1/nodes/laptop": `{"name":"laptop","condition":"dead",` + engines + `}`,
+		"GET /api/v1/nodes/pc":     `{"name":"pc","condition":"alive",` + engines + `}`,
+	})
+
+	_, said, err := n.run(t, "remove", "laptop")
+	if err != nil {
+		t.Fatal(err)
+	}
+	wantParts(t, said, "If laptop was lost", "`ollamamax key rotate KEY", "openrouter (openrouter.ai:443)", "cluster.secret", "ollama.com")
+
+	if _, said, err := n.run(t, "remove", "pc"); err != nil || strings.Contains(said, "lost") {
+		t.Errorf("got %q and %v, want no advice for a node that is online", said, err)
+	}
+}

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 )
 
 // The exit statuses after an error.
@@ -47,6 +47,7 @@ func main() {
 		stop()
 	}()
 
+	enableANSI(os.Stdout)
 	logfile.LimitServiceLog(ctx, os.Stderr)
 	os.Exit(start(ctx, os.Args[1:]))
 }
@@ -59,6 +60,15 @@ func start(ctx context.Context, args []string) int {
 	// A double click passes no arguments, and Windows' list of installed apps runs a bare uninstall of a per-user installation.
 	// Anything else may be a script, which also gives a command a console of its own when it elevates it.
 	w := ownWindow()
+
+	// The Start menu runs ui, whose error would vanish with the window. A double click starts a stopped node, or says what is wrong.
+	if w != nil && slices.Equal(args, []string{"ui"}) {
+		if _, err := dispatch(ctx, root()); err == nil {
+			return 0
+		}
+		args = nil
+	}
+
 	isUninstall := w != nil && slices.Equal(args, []string{"uninstall"}) && thisService().IsPerUser()
 	if w == nil || (len(args) > 0 && !isUninstall) {
 		return execute(ctx, root())
@@ -224,7 +234,7 @@ func noArgs(cmd *cobra.Command, args []string) error {
 	}
 
 	help := "see `" + cmd.CommandPath() + " --help`"
-	if similar := cmd.SuggestionsFor(args[0]); len(similar) > 0 {
+	if similar := similarCommands(cmd, args[0]); len(similar) > 0 {
 		help = "did you mean " + similar[0] + "?"
 	}
 	return usageError{fmt.Errorf("unknown command or argument %q: %s", args[0], help)}

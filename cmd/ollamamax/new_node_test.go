@@ -25,7 +25,7 @@ func TestANewPCGetsTheModelInUseAndOneCommandForTheOthers(t *testing.T) {
 			s.Engine.Folder = t.TempDir()
 			s.Config.Engine.ModelsDir = s.Engine.Folder
 		})
-		if _, err := join(t.Context(), pc.API(), l.Token(), joinConsent{}); err != nil {
+		if _, err := joinerWith(&questions{out: t.Output()}, "").Join(t.Context(), pc.API(), l.Token()); err != nil {
 			t.Fatal(err)
 		}
 		var said strings.Builder

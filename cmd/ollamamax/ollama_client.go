@@ -14,8 +14,10 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // This file finds out how the ollama command in the user's terminal reaches the cluster.
@@ -39,7 +41,7 @@ func entranceOf(ctx context.Context, c *api.Client, apiURL string) ollamaEntranc
 	setting := func(path string) string { return gjson.GetBytes(settings.Config, path).Str }
 
 	taken, _ := service.TakenPort()
-	if listen := cmp.Or(taken.Listen, setting(takePortSetting)); listen != "" {
+	if listen := cmp.Or(taken.Listen, setting(setup.TakePortSetting)); listen != "" {
 		return ollamaEntrance{url: "http://" + hostaddr.Local(listen)}
 	}
 
@@ -51,7 +53,7 @@ func entranceOf(ctx context.Context, c *api.Client, apiURL string) ollamaEntranc
 	var cfg config.Config
 	cfg.API.Listen = setting("api.listen")
 	cfg.Access.Mode = setting("access.mode")
-	return ollamaEntrance{url: apiURL, needsKey: needsKeys(cfg)}
+	return ollamaEntrance{url: apiURL, needsKey: setup.NeedsKeys(cfg)}
 }
 
 // findEntrance returns the entrance of the node that the other commands would use.
@@ -75,14 +77,14 @@ func findEntrance(ctx context.Context) ollamaEntrance {
 
 // connectAddress returns where `ollamamax connect` listens. By default, that is port 11435 if Ollama's port was not free.
 func connectAddress(ctx context.Context) string {
-	if saved := savedListen(connectService()); saved != "" {
+	if saved := setup.SavedListen(connectService()); saved != "" {
 		return hostaddr.Local(saved)
 	}
 
 	second := config.Default().API.Listen
 	conn, err := networkOf(ctx).Dial(ctx, "tcp", second)
 	if err != nil {
-		return ollamaAddress
+		return netx.UsualOllama
 	}
 	conn.Close()
 	return second

@@ -12,8 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/portproxy"
 	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // ollamaPortCommand returns a hidden group of commands, which systemd and the packages' scripts run.
@@ -35,9 +37,7 @@ func ollamaPortCommand() *cobra.Command {
 		return nil
 	})
 	giveBack := step("return", "Give the port back to Ollama", func(cmd *cobra.Command) error {
-		moveBack := moveBackStep(cmd.Context(), thisService())
-		defer fmt.Fprint(cmd.OutOrStdout(), moveBack)
-		return returnOllamaPort(cmd.Context(), cmd.OutOrStdout(), thisService())
+		return setup.ReturnPort(cmd.Context(), thisHost(), userOf(cmd))
 	})
 	convert := step("convert", "Have this program's proxy serve the port", func(cmd *cobra.Command) error {
 		return thisService().ConvertOllamaPort(cmd.Context())
@@ -67,7 +67,7 @@ func runPortProxy(ctx context.Context) error {
 	proxy := portproxy.New(portproxy.Config{
 		Log:        slog.New(slog.NewTextHandler(os.Stderr, nil)),
 		NodeSocket: service.NodeSocket,
-		Ollama:     service.MovedOllama,
+		Ollama:     netx.MovedOllama,
 		OnLoopback: err != nil || bound.Addr().IsLoopback(),
 	})
 	return proxy.Serve(ctx, listener, reload.Done())

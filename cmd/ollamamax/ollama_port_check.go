@@ -70,7 +70,7 @@ func requestHeader(ctx context.Context, method, url string) (*http.Response, err
 }
 
 const startMovedOllama = "Run `sudo systemctl start ollama`. Port 11434 stays taken, so an Ollama in a terminal needs " +
-	"`OLLAMA_HOST=" + service.MovedOllama + " ollama serve`. If Ollama needs its port back, run `sudo ollamamax install --take-port=false`"
+	"`OLLAMA_HOST=" + netx.MovedOllama + " ollama serve`. If Ollama needs its port back, run `sudo ollamamax install --take-port=false`"
 
 // examineMovedOllama says how to start this machine's Ollama, if it has moved and is not running.
 func examineMovedOllama(self *cluster.Node) []doctor.Finding {
@@ -78,6 +78,6 @@ func examineMovedOllama(self *cluster.Node) []doctor.Finding {
 	if !hasMoved || self.Engine == nil || self.Engine.Cause != cluster.CauseRefused {
 		return nil
 	}
-	what := "nothing listens on " + service.MovedOllama + ", where Ollama has moved"
+	what := "nothing listens on " + netx.MovedOllama + ", where Ollama has moved"
 	return []doctor.Finding{{Where: self.Name, What: what, Remedy: startMovedOllama}}
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"fmt"
 	"net"
-	"net/netip"
 	"net/url"
 	"runtime"
 	"slices"
@@ -16,7 +15,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 const defaultAPIPort = "11435"
@@ -41,17 +42,8 @@ func readOllamaHost() ollamaHost {
 func (h ollamaHost) pointsTo(address string) bool {
 	// After an error the port is "", which matches nothing.
 	host, port, _ := net.SplitHostPort(address)
-	sameHost := strings.EqualFold(host, h.Hostname()) || (isLocal(host) && isLocal(h.Hostname()))
+	sameHost := strings.EqualFold(host, h.Hostname()) || (setup.IsLocal(host) && setup.IsLocal(h.Hostname()))
 	return sameHost && port == h.Port()
-}
-
-// isLocal reports whether a host is a loopback or wildcard address, and so stands for this machine.
-func isLocal(host string) bool {
-	if host == "" || strings.EqualFold(host, "localhost") {
-		return true
-	}
-	ip, err := netip.ParseAddr(host)
-	return err == nil && (ip.IsLoopback() || ip.IsUnspecified())
 }
 
 // flag returns a flag with the variable's URL as its value, quoted for the shell.
@@ -68,7 +60,7 @@ func (h ollamaHost) engineNote(cfg config.Config) string {
 		return ""
 	}
 
-	isCluster := h.Port() == defaultAPIPort || h.Port() == apiPort(cfg)
+	isCluster := h.Port() == defaultAPIPort || h.Port() == setup.APIPort(cfg)
 	if isCluster || h.pointsTo(strings.TrimPrefix(engine.DefaultURL, "http://")) {
 		return ""
 	}
@@ -104,8 +96,8 @@ func (h ollamaHost) noNodeNote() string {
 	if h.URL == nil {
 		return ""
 	}
-	isLocalNode := isLocal(h.Hostname()) && h.Port() == defaultAPIPort
-	isOllama := h.Port() == ollamaPort || h.pointsTo(service.MovedOllama)
+	isLocalNode := setup.IsLocal(h.Hostname()) && h.Port() == defaultAPIPort
+	isOllama := h.Port() == netx.OllamaPort || h.pointsTo(netx.MovedOllama)
 	if isLocalNode || isOllama {
 		return ""
 	}

@@ -82,6 +82,9 @@ func pipedSecret(cmd *cobra.Command, flag, what string) (string, error) {
 		if secret == "" {
 			return "", usageError{fmt.Errorf("--%s is -, but standard input has no %s: pipe only that into this command", flag, what)}
 		}
+		if err := input.CheckEncoding(secret); err != nil {
+			return "", fmt.Errorf("read the %s from standard input: %w", what, err)
+		}
 		return secret, nil
 	}
 }

@@ -9,16 +9,6 @@ import (
 	"syscall"
 )
 
-// ownedBy reports whether a folder belongs to a user. It follows links.
-func ownedBy(folder string, uid int) bool {
-	info, err := os.Stat(folder)
-	if err != nil {
-		return false
-	}
-	stat, ok := info.Sys().(*syscall.Stat_t)
-	return ok && int(stat.Uid) == uid
-}
-
 // becomeOwnerOf makes a process of root continue as the owner of a folder. A service could not open the files that root creates there.
 func becomeOwnerOf(folder string) error {
 	info, err := os.Stat(folder)
@@ -37,3 +27,6 @@ func becomeOwnerOf(folder string) error {
 	}
 	return nil
 }
+
+// enableANSI does nothing, because terminals obey ANSI codes anyway.
+func enableANSI(*os.File) {}

@@ -2,11 +2,9 @@ package main
 
 import (
 	"os"
-)
 
-// ownedBy always returns true. It is only called for a folder in the installing user's profile, and on Windows install runs under that
-// user's own account.
-func ownedBy(string, int) bool { return true }
+	"golang.org/x/sys/windows"
+)
 
 // becomeOwnerOf does nothing, because a new file on Windows inherits the rights of its folder.
 func becomeOwnerOf(string) error { return nil }
@@ -20,3 +18,12 @@ func claimTerminal(*os.File) bool { return true }
 // hasInput always returns false. A console's input queue also holds mouse and window events, so its length does not show whether the user
 // has typed.
 func hasInput(*os.File) bool { return false }
+
+// enableANSI has the classic console obey ANSI codes, which it would otherwise print. The mode belongs to the window, so it covers standard
+// error too. It stays on, as after the ollama command.
+func enableANSI(out *os.File) {
+	// Both calls fail for a file or a pipe.
+	var mode uint32
+	_ = windows.GetConsoleMode(windows.Handle(out.Fd()), &mode)
+	_ = windows.SetConsoleMode(windows.Handle(out.Fd()), mode|windows.ENABLE_PROCESSED_OUTPUT|windows.ENABLE_VIRTUAL_TERMINAL_PROCESSING)
+}

@@ -9,6 +9,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -19,6 +20,7 @@ func pullFaults(n *clustertest.Node) (all, open []gjson.Result) {
 }
 
 func TestAFailedPullFromTheWebUIIsShownAsAFault(t *testing.T) {
+	testenv.Computes(t)
 	for name, end := range map[string]func(l *library){
 		"until the model has arrived": func(l *library) {
 			l.Registry().Set(registrytest.Faults{})

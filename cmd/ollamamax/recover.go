@@ -10,6 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
 	"github.com/ollamamax/ollamamax/internal/node"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 func recoverCommand() *cobra.Command {
@@ -58,7 +59,7 @@ func recoverCommand() *cobra.Command {
 func configToRecover(isService bool, file, dir string) (config.Config, error) {
 	if s := thisService(); isService {
 		cfg, err := config.Load(s.Config)
-		cfg.Node.DataDir = dataDir(s, cfg)
+		cfg.Node.DataDir = setup.DataDir(s, cfg)
 		return cfg, err
 	}
 

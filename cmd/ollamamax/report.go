@@ -20,9 +20,9 @@ import (
 	"github.com/ollamamax/ollamamax/internal/doctor"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 	"github.com/ollamamax/ollamamax/internal/report"
 )
 

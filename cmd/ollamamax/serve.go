@@ -19,11 +19,13 @@ import (
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/config/settings"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
+	"github.com/ollamamax/ollamamax/internal/logfile"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/service"
+	"github.com/ollamamax/ollamamax/internal/setup"
 	"github.com/ollamamax/ollamamax/internal/supervisor"
 )
 
@@ -32,7 +34,8 @@ type nodeRunner struct {
 	cmd       *cobra.Command
 	file      string        // the configuration file, or "" for none
 	flags     config.Config // the settings on the command line
-	asService bool          // the system's service manager has started the command
+	takePort  setup.TakePort
+	asService bool // the system's service manager has started the command
 	service   service.Service
 	child     *supervisor.Child // nil unless the service is a per-user one
 	output    io.Writer         // gets the log
@@ -62,7 +65,7 @@ func serveCommand() *cobra.Command {
 		"`MULTIADDR` on which to listen for other nodes; may be repeated (default: port 11436, TCP and QUIC)")
 	f.StringVar(&r.flags.Cluster.Join, "join", "",
 		"join a cluster with a `TOKEN` from 'ollamamax token create' on one of its nodes; - reads it from standard input")
-	addTakePortFlag(cmd, "also serve port 11434, once you have moved Ollama to port 11433; =0.0.0.0 exposes it without API keys")
+	addTakePortFlag(cmd, &r.takePort, "also serve port 11434, once you have moved Ollama to port 11433; =0.0.0.0 exposes it without API keys")
 	engineFlags(cmd, &r.flags)
 	f.StringVar(&r.flags.Telemetry.LogLevel, "log-level", "", "log `LEVEL`: debug, info, warn or error")
 	return cmd
@@ -98,8 +101,8 @@ func (r *nodeRunner) serve(ctx context.Context) (err error) {
 		return err
 	}
 	// The setting alone is not checked, because a node may start before its Ollama.
-	if takesPort(r.cmd) {
-		if err := checkOllamaHasMoved(ctx, cfg.API.TakePort, false); err != nil {
+	if r.takePort.IsOn() {
+		if err := thisHost().CheckOllamaHasMoved(ctx, cfg.API.TakePort, false); err != nil {
 			return err
 		}
 	}
@@ -186,7 +189,7 @@ func (r *nodeRunner) newLogger(cfg config.Config, level *slog.LevelVar) (*slog.L
 
 	advice := logAdviser(r.cmd, cfg)
 	if isTerminal(r.output) && wantsTerminalLog(cfg.Telemetry) {
-		return slog.New(terminalLog{out: r.output, level: level, needsKeys: needsKeys(cfg), adviser: advice}), nil
+		return slog.New(terminalLog{out: r.output, level: level, needsKeys: setup.NeedsKeys(cfg), adviser: advice}), nil
 	}
 	return slog.New(adviceHandler{log.Handler(), advice}), nil
 }
@@ -228,7 +231,7 @@ func logAdviser(cmd *cobra.Command, cfg config.Config) adviser {
 	defaults := config.Default()
 	apiURL := cluster.Scheme(cfg.API.TLS.On()) + hostaddr.Local(cfg.API.Listen)
 	foundByDefault := cfg.Node.DataDir == defaults.Node.DataDir || apiURL == "http://"+defaults.API.Listen
-	portIsKnown := apiPort(cfg) != "0"
+	portIsKnown := setup.APIPort(cfg) != "0"
 
 	a := newAdviser(cmd)
 	if !foundByDefault && portIsKnown {
@@ -247,7 +250,9 @@ func setFlags(cmd *cobra.Command, cfg *config.Config, flags config.Config) {
 		{"data-dir", "node.data_dir", func() { cfg.Node.DataDir = flags.Node.DataDir }},
 		{"listen", "api.listen", func() { cfg.API.Listen = flags.API.Listen }},
 		{"shared-address", "api.shared_address", func() { cfg.API.SharedAddress = flags.API.SharedAddress }},
-		{takePortFlag, takePortSetting, func() { cfg.API.TakePort = takePortAddress(cmd, cfg.API.TakePort) }},
+		{takePortFlag, setup.TakePortSetting, func() {
+			cfg.API.TakePort = setup.TakePort(cmd.Flag(takePortFlag).Value.String()).Address(cfg.API.TakePort)
+		}},
 		{"p2p-listen", "p2p.listen", func() { cfg.P2P.Listen = flags.P2P.Listen }},
 		{"join", "cluster.join", func() { cfg.Cluster.Join = flags.Cluster.Join }},
 		{"engine", "engine.kind", func() { cfg.Engine.Kind = flags.Engine.Kind }},
@@ -341,4 +346,23 @@ func heapBallast() []byte {
 		return nil
 	}
 	return make([]byte, 32<<20)
+}
+
+// followTakenPort adjusts cfg if Ollama has moved: the node then serves Ollama's old address, and finds its engine at the new one.
+func followTakenPort(cfg *config.Config) {
+	ollama, hasMoved := service.TakenPort()
+	if !hasMoved {
+		return
+	}
+
+	cfg.API.TakePort = ""
+	cfg.API.OllamaListen = ollama.Listen
+	cfg.API.OllamaOrigins = ollama.Origins
+	if service.HasProxy() {
+		cfg.API.OllamaSocket = service.NodeSocket
+	}
+	if setup.UsesOllamaAt(*cfg, ollama.Listen) {
+		cfg.Engine.URL = "http://" + netx.MovedOllama
+		cfg.Sources["engine.url"] = "--" + takePortFlag
+	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // terminalLog is the log of `serve` for a user who watches it. It greets them when the node is up, and leaves out the ids that
@@ -102,6 +103,6 @@ func greeting(values map[string]string) string {
 
 // keyGreeting says how the user's own ollama command can use a node that needs API keys.
 func keyGreeting(apiURL string) string {
-	line := ollamaListExample(runtime.GOOS, programName(false), apiURL, true)
+	line := setup.OllamaListExample(runtime.GOOS, programName(false), apiURL, true)
 	return "Every client needs an API key, even on this machine. This line creates one for your ollama command:\n\n  " + line + "\n\n"
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/doctor"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 func statusCommand() *cobra.Command {
@@ -107,8 +108,8 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 		fmt.Fprintf(w, "\nNo node can serve these models now: %s\n", strings.Join(lost, ", "))
 	}
 	printCopies(w, s)
-	if text := undecidedSharingText(s); text != "" {
-		fmt.Fprintf(w, "\n%s\n%s\n", text, shareAdvice)
+	if text := setup.UndecidedSharingText(s); text != "" {
+		fmt.Fprintf(w, "\n%s\n%s\n", text, setup.ShareAdvice)
 	}
 	if s.Problems > 0 {
 		fmt.Fprintf(w, "\nActive faults: %d. Run `ollamamax faults` for details and what to do.\n", s.Problems)
@@ -124,16 +125,14 @@ func printStatus(w *tabwriter.Writer, s api.Status, atTerminal bool) {
 	}
 }
 
-// unavailableModels returns the models whose nodes are all offline, reserved or drained.
+// unavailableModels returns the models whose replicas all have an outage.
 func unavailableModels(nodes []*cluster.Node) []string {
 	isServed := map[string]bool{}
 	for _, n := range nodes {
-		// A sleeping node counts as serving, unless there is a reason why it cannot be woken or used.
-		canWake := n.Asleep && n.NoWake == "" && n.Unavailable == ""
 		for t := range n.Targets() {
 			for _, m := range t.Models {
 				name := cluster.CanonicalModel(m.Name)
-				isServed[name] = isServed[name] || t.Serves() || canWake
+				isServed[name] = isServed[name] || cluster.Replica{Target: t, Model: m}.Outage() == ""
 			}
 		}
 	}

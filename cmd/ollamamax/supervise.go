@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/ollamamax/ollamamax/internal/config"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/supervisor"
 )

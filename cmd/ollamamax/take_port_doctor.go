@@ -14,13 +14,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
+	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
 // fetchTakePort returns a node's api.take_port. Only admins may read the settings, so others get "".
 func fetchTakePort(ctx context.Context, c *api.Client) string {
 	var settings api.Settings
 	_ = c.Get(ctx, "/api/v1/config", &settings)
-	return gjson.GetBytes(settings.Config, takePortSetting).Str
+	return gjson.GetBytes(settings.Config, setup.TakePortSetting).Str
 }
 
 // withOllamasClients adds to the other findings whether Ollama's clients on this machine reach the cluster.
@@ -35,7 +36,7 @@ func withOllamasClients(ctx context.Context, c *api.Client, status api.Status, a
 	// The usual advice for a stopped Ollama does not know that it has moved.
 	if self.Engine.Cause == cluster.CauseRefused {
 		stopped := doctor.Finding{Where: self.Name, What: doctor.DescribeTarget(self.Main()).What}
-		stopped.Remedy = "Start Ollama. If it is not on port 11433: " + findOllamaSetup(ctx).move
+		stopped.Remedy = "Start Ollama. If it is not on port 11433: " + thisHost().FindOllamaSetup(ctx).Move
 		isUsual := func(f doctor.Finding) bool { return f.Where == stopped.Where && f.What == stopped.What }
 		return append(slices.DeleteFunc(others, isUsual), stopped)
 	}
@@ -63,7 +64,7 @@ func examineLostPort(ctx context.Context, c *api.Client, statusJSON []byte) []do
 }
 
 func hasOllamaOnItsPort(n *cluster.Node) bool {
-	return n.Engine != nil && n.Engine.Site.Address() == portkeeper.Usual
+	return n.Engine != nil && n.Engine.Site.Address() == netx.UsualOllama
 }
 
 // diagnoseTakenPort says who serves the address in api.take_port.
@@ -75,7 +76,7 @@ func diagnoseTakenPort(ctx context.Context, self *cluster.Node, address string) 
 		if !(config.Config{API: config.API{Listen: address}}).LoopbackOnly() {
 			finding.What += ", and other machines cannot connect unless Ollama itself is exposed"
 		}
-		finding.Remedy = findOllamaSetup(ctx).move
+		finding.Remedy = thisHost().FindOllamaSetup(ctx).Move
 	case portkeeper.Identify(ctx, netx.System{}, hostaddr.Local(address)) == portkeeper.Node:
 		finding.What = "Ollama's clients at " + address + " use the cluster"
 	default:
@@ -105,8 +106,8 @@ func diagnoseAppClients(ctx context.Context, self *cluster.Node) []doctor.Findin
 
 // closedPortNote returns what doctor adds to its advice for a stopped service that has api.take_port, and otherwise "".
 func closedPortNote(ctx context.Context) string {
-	if !hasTakePort(thisService()) || portkeeper.Identify(ctx, netx.System{}, portkeeper.Usual) != portkeeper.Nothing {
+	if !setup.HasTakePort(thisService()) || portkeeper.Identify(ctx, netx.System{}, netx.UsualOllama) != portkeeper.Nothing {
 		return ""
 	}
-	return ". Meanwhile nothing serves port 11434, and clients reach Ollama only at " + portkeeper.Moved
+	return ". Meanwhile nothing serves port 11434, and clients reach Ollama only at " + netx.MovedOllama
 }

@@ -53,11 +53,9 @@ func reachOverSSH(ctx context.Context, c *api.Client, base *url.URL) (note strin
 	// If the status is not available, the advice on a tunnel still works.
 	var status api.Status
 	_ = c.Get(ctx, "/api/v1/cluster/status", &status)
-	for _, n := range status.Nodes {
-		if addr, exposed := n.OnNetwork(); exposed && n.ID == status.Self {
-			base.Host = addr.String()
-			return ""
-		}
+	if addr, exposed := selfIn(status).OnNetwork(); exposed {
+		base.Host = addr.String()
+		return ""
 	}
 
 	return fmt.Sprintf("It works only on this machine. "+

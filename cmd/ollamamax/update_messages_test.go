@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -60,6 +61,7 @@ func updateFault(n *clustertest.Node) gjson.Result {
 }
 
 func TestAFailedUpdateFromTheWebUIIsShownAsAFault(t *testing.T) {
+	testenv.Computes(t)
 	for name, end := range map[string]func(l *library){
 		"until the model is updated": func(l *library) {
 			l.publish("m", 3)

@@ -12,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -300,6 +301,7 @@ func TestADownloadStopsWhenItsLastClientLeaves(t *testing.T) {
 }
 
 func TestADownloadOutlivesItsEntryNode(t *testing.T) {
+	testenv.Computes(t)
 	for name, end := range map[string]func(*clustertest.Node){"killed": (*clustertest.Node).Kill, "stopped": (*clustertest.Node).Stop} {
 		t.Run(name, func(t *testing.T) {
 			simulateLibrary(t, func(l *library) {

@@ -252,17 +252,24 @@ type codingAgent struct {
 	subAgent conversation
 	// An agent may add a reminder to its last message only, and may clear the results of older tool calls.
 	reminds, prunes bool
+	// environment is a system message behind each first task, and lateNotice one behind a sub-agent's first tool result. Both may be empty.
+	environment, lateNotice string
 }
 
 // agent plays some sessions of a coding agent, whose system prompts differ only in a description of the folder near their end.
 func (s *script) agent() {
 	main := s.client(chatRoutes)
 	main.tools = s.tools(3, 6)
+	main.thinks = s.chance(0.8)
 	instructions, rules := s.english(s.between(700, 1600)), s.text(0, 300)
 
 	a := codingAgent{script: s, subAgent: main, reminds: s.chance(0.25), prunes: s.chance(0.25)}
 	a.subAgent.system = s.english(s.between(300, 700))
 	a.subAgent.tools = main.tools[:2]
+	if s.chance(0.5) {
+		a.environment = s.english(s.between(100, 900))
+		a.lateNotice = oneOf(s.dice, "", s.english(s.between(50, 400)))
+	}
 
 	folder := s.text(30, 200)
 	for range s.between(1, 4) {
@@ -272,25 +279,45 @@ func (s *script) agent() {
 		main.system = instructions + "\n" + folder + "\n" + rules
 
 		// The first message carries the project's notes or some attached files.
-		session := a.work("agent", main.asking(s.text(20, 900)), s.between(1, 4))
-		if s.chance(0.3) {
-			a.work("next task", session.asking(s.turn()), s.between(0, 1))
+		session := a.work("agent", withNotice(main.asking(s.text(20, 900)), a.environment), s.between(1, 4))
+		for range oneOf(s.dice, 0, 0, 1, 2) {
+			session = a.work("next task", session.asking(s.turn()), s.between(0, 3))
 		}
 	}
 }
 
+func withNotice(c conversation, text string) conversation {
+	if text == "" {
+		return c
+	}
+	return c.with(message{role: notice, text: text})
+}
+
+// delegate plays one sub-agent, or several whose requests take turns.
+func (a codingAgent) delegate() {
+	subAgent := func(s *script) {
+		own := a
+		own.script = s
+		own.work("sub-agent", withNotice(a.subAgent.asking(a.text(50, 400)), a.environment), a.between(0, 2))
+	}
+	a.inTurns(slices.Repeat([]func(*script){subAgent}, oneOf(a.dice, 1, 1, 2, 3))...)
+}
+
 // work calls tools and then responds, and returns the conversation with that response.
 func (a codingAgent) work(what string, c conversation, calls int) conversation {
-	for range calls {
+	for n := range calls {
 		call := a.reply(what, a.reminded(c), 40)
 		call.role = caller
 		if what == "agent" && a.chance(0.25) {
-			a.work("sub-agent", a.subAgent.asking(a.text(50, 400)), a.between(0, 2))
+			a.delegate()
 		}
 
 		c = c.with(call, message{role: tool, text: oneOf(a.dice, a.text(1, 10), a.text(30, 200), a.text(200, 700))})
 		if older := len(c.messages) - 5; a.prunes && older > 0 && c.messages[older].role == tool {
 			c.messages[older].text = "[cleared]"
+		}
+		if what == "sub-agent" && n == 0 {
+			c = withNotice(c, a.lateNotice)
 		}
 	}
 	return c.with(a.reply(what, a.reminded(c), 100))

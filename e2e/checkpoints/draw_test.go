@@ -56,6 +56,10 @@ func drawSetup(seed int) setup {
 		s.slots = oneOf(d, 1, 1, 2, 4)
 	}
 
+	if s.model == hybrid && s.kind.name == agents.name && d.chance(0.4) {
+		s.model.renderer = qwen38
+	}
+
 	// A GPU with little room gets the smaller batch.
 	s.model.batch = oneOf(d, 0, 512)
 	s.users = oneOf(d, 0, 0, 0, 1, 2, 3)

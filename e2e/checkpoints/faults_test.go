@@ -9,7 +9,6 @@ import (
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
-	"os"
 	"sync/atomic"
 	"syscall"
 	"testing"
@@ -125,11 +124,7 @@ func TestAnEngineThatIsKilledDuringTheExtraRequestCausesAFailover(t *testing.T) 
 
 // killDuring forwards a request, and kills Ollama and its runner as soon as llama.cpp has begun the prompt. It discards any response.
 func (o *ollama) killDuring(r *http.Request, forward http.Handler) {
-	promptsBegun := func() int {
-		log, _ := os.ReadFile(o.logFile()) // it exists while Ollama runs
-		return len(promptBegins.FindAll(log, -1))
-	}
-	before := promptsBegun()
+	before := o.promptsBegun()
 
 	ended := make(chan struct{})
 	go func() {
@@ -138,7 +133,7 @@ func (o *ollama) killDuring(r *http.Request, forward http.Handler) {
 		forward.ServeHTTP(httptest.NewRecorder(), r)
 	}()
 
-	within(func() bool { return promptsBegun() > before })
+	within(func() bool { return o.promptsBegun() > before })
 	_ = syscall.Kill(-o.running.Process.Pid, syscall.SIGKILL)
 	<-ended
 }

@@ -56,6 +56,7 @@ const (
 	assistant      // responds with text
 	caller         // calls the first tool, with the text as its argument
 	tool           // returns the result of that call
+	notice         // is a system message after the first one, as Claude Code sends
 )
 
 type message struct {
@@ -69,6 +70,7 @@ type conversation struct {
 	user            int // 0 sends no API key
 	system          string
 	tools           []string // their descriptions
+	offersSearch    bool     // it also has Ollama's web search as a tool, as Codex does on responsesRoute
 	messages        []message
 	thinks, streams bool
 	limit           int // of the response, in tokens
@@ -134,6 +136,9 @@ func (c conversation) toolList() (tools []object) {
 		}
 		tools = append(tools, function)
 	}
+	if c.offersSearch && c.route == responsesRoute {
+		tools = append(tools, object{"type": "web_search"})
+	}
 	return tools
 }
 
@@ -158,7 +163,9 @@ const calledTool = "tool0"
 
 func (m message) arguments() object { return object{"text": m.text} }
 
-func (m message) roleName() string { return []string{"user", "assistant", "assistant", "tool"}[m.role] }
+func (m message) roleName() string {
+	return []string{"user", "assistant", "assistant", "tool", "system"}[m.role]
+}
 
 func ollamaMessage(m message, _ string) []object {
 	said := object{"role": m.roleName(), "content": m.text, "thinking": when(m.thought != "", m.thought)}

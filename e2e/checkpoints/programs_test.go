@@ -1,6 +1,7 @@
 package checkpoints
 
 import (
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"fmt"
@@ -29,6 +30,12 @@ const (
 	// contextLength holds every prompt, so Ollama alone truncates none. Ollama chooses a batch of 1,024 tokens for it.
 	contextLength = 16384
 	modelName     = "m"
+
+	// logLag is how long a program may take to log what it has responded to.
+	logLag = 200 * time.Millisecond
+
+	agentsContextLength = 65536
+	defaultCacheRAM     = 8192
 )
 
 // scratch is the folder for everything that the tests write.
@@ -197,28 +204,40 @@ func (p *process) showLog(t testing.TB) {
 // ollama is a real Ollama with at most one model.
 type ollama struct {
 	*process
-	slots   int
+	settings
 	counted int64 // the bytes of the log that work has seen
 }
 
-// idle has the Ollamas that no test is using, by their slots.
+// settings are those of an Ollama's environment that differ between tests.
+type settings struct {
+	slots, contextLength int
+	cacheRAM             int // in MiB
+}
+
+// idle has the Ollamas that no test is using.
 var idle = struct {
 	sync.Mutex
-	ollamas map[int][]*ollama
-}{ollamas: map[int][]*ollama{}}
+	ollamas map[settings][]*ollama
+}{ollamas: map[settings][]*ollama{}}
 
 // borrowOllama returns an Ollama that has the model and has not loaded it. Later tests use it again, which saves its start.
 func borrowOllama(t testing.TB, m model, slots int) *ollama {
-	o := takeIdleOllama(slots)
+	wanted := settings{slots: slots, contextLength: contextLength, cacheRAM: defaultCacheRAM}
+	if m.weights.Scaled {
+		wanted.contextLength = agentsContextLength
+		wanted.cacheRAM = tinymodel.ScaledCacheRAM[m.weights.Family]
+	}
+
+	o := takeIdleOllama(wanted)
 	if o == nil {
-		o = &ollama{process: newProcess(t), slots: slots}
+		o = &ollama{process: newProcess(t), settings: wanted}
 	}
 	t.Cleanup(func() { o.giveBack(t) })
 
 	if o.running == nil {
 		env := []string{
-			"OLLAMA_HOST=" + o.address(), "OLLAMA_KEEP_ALIVE=1h",
-			fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", contextLength), fmt.Sprint("OLLAMA_NUM_PARALLEL=", slots),
+			"OLLAMA_HOST=" + o.address(), "OLLAMA_KEEP_ALIVE=1h", fmt.Sprint("LLAMA_ARG_CACHE_RAM=", o.cacheRAM),
+			fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", o.contextLength), fmt.Sprint("OLLAMA_NUM_PARALLEL=", slots),
 		}
 		o.start(t, "/api/tags", env, ollamaProgram(), "serve")
 	} else {
@@ -231,14 +250,14 @@ func borrowOllama(t testing.TB, m model, slots int) *ollama {
 	return o
 }
 
-func takeIdleOllama(slots int) *ollama {
+func takeIdleOllama(wanted settings) *ollama {
 	idle.Lock()
 	defer idle.Unlock()
-	waiting := idle.ollamas[slots]
+	waiting := idle.ollamas[wanted]
 	if len(waiting) == 0 {
 		return nil
 	}
-	idle.ollamas[slots] = waiting[1:]
+	idle.ollamas[wanted] = waiting[1:]
 	return waiting[0]
 }
 
@@ -251,7 +270,7 @@ func (o *ollama) giveBack(t testing.TB) {
 
 	idle.Lock()
 	defer idle.Unlock()
-	idle.ollamas[o.slots] = append(idle.ollamas[o.slots], o)
+	idle.ollamas[o.settings] = append(idle.ollamas[o.settings], o)
 }
 
 func stopIdleOllamas() {
@@ -268,6 +287,9 @@ type model struct {
 	renderer, parser string
 	batch            int // 0 leaves the choice to Ollama
 }
+
+// qwen38 is the renderer that moves later system messages into the first one.
+const qwen38 = "qwen3.8"
 
 // Two layers are enough for llama.cpp to treat a model like a large one of its family.
 var (
@@ -323,7 +345,7 @@ var (
 )
 
 // work returns what llama.cpp has done since the last call. Its log lags behind its responses, so work waits until the log has the
-// timings of every prompt, up to one with this many tokens.
+// timings of every prompt, up to one with this many tokens. With 0, there need be none.
 func (o *ollama) work(t testing.TB, lastPrompt int) (w work) {
 	file, err := os.Open(o.logFile())
 	must(t, err)
@@ -340,7 +362,8 @@ func (o *ollama) work(t testing.TB, lastPrompt int) (w work) {
 
 		begun := promptBegins.FindAllStringSubmatch(log, -1)
 		timings = promptTiming.FindAllStringSubmatch(log, -1)
-		return len(begun) > 0 && len(timings) == len(begun) && begun[len(begun)-1][1] == strconv.Itoa(lastPrompt)
+		hasLast := lastPrompt == 0 || (len(begun) > 0 && begun[len(begun)-1][1] == strconv.Itoa(lastPrompt))
+		return hasLast && len(timings) == len(begun)
 	})
 	o.counted += int64(len(log))
 
@@ -384,6 +407,23 @@ func (n *node) serve(t testing.TB) {
 		return gjson.Get(n.callAsAdmin(t, http.MethodGet, "/api/tags", ""), "models.#").Int() > 0
 	})
 }
+
+// pause waits as long as a person reads a response, which is until the node has done all that it does meanwhile. It returns that work.
+func (n *node) pause(t testing.TB, o *ollama) work {
+	time.Sleep(logLag)
+	eventually(t, "the node has used the pause", func() bool {
+		log, err := os.ReadFile(n.logFile())
+		must(t, err)
+		events := pauseEvents.FindAll(log, -1)
+		return events == nil || !bytes.Equal(events[len(events)-1], []byte(awaitsPause))
+	})
+	time.Sleep(logLag)
+	return o.work(t, 0)
+}
+
+const awaitsPause = "waiting for a pause"
+
+var pauseEvents = regexp.MustCompile(awaitsPause + `|the pause has ended|starting`)
 
 func (n *node) restart(t testing.TB) {
 	n.stop(syscall.SIGTERM)

@@ -11,6 +11,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"sort"
 	"strconv"
 	"strings"
 	"sync"
@@ -55,7 +56,7 @@ func TestSequencesCostNoMoreThanWithOllamaAlone(t *testing.T) {
 			t.Parallel()
 			s := &sequence{setup: drawSetup(seed)}
 			o := borrowOllama(t, s.model, s.slots)
-			s.recordAlone(t, o)
+			recorded(t, o, strconv.Itoa(seed), &s.steps, func() { s.playAlone(t, o) })
 			o.unload(t)
 			s.playThroughNode(t, o)
 
@@ -84,10 +85,14 @@ type step struct {
 	// WithLogprobs is the same request on a route of Ollama's own.
 	WithLogprobs, NativeRoute string
 	AfterRestart, AfterUnload bool
+	// AfterPause says that a person has read the last response.
+	AfterPause bool
 
-	Alone outcome
-	ours  outcome
-	saved int // tokens, as the node reports them
+	Alone  outcome
+	Floor  int // see floor
+	ours   outcome
+	paused work // what the node has had processed in the pause before it
+	saved  int  // tokens, as the node reports them
 }
 
 type outcome struct {
@@ -112,52 +117,87 @@ var testsDigest = sync.OnceValues(func() (string, error) {
 	return fmt.Sprintf("%.6x", sha256.Sum256(program)), err
 })
 
-// recordAlone is playAlone, unless the same tests have recorded the seed with the same version of Ollama.
-func (s *sequence) recordAlone(t *testing.T, o *ollama) {
+// recorded calls play, which fills result, unless the same tests have recorded that with the same version of Ollama.
+func recorded(t *testing.T, o *ollama, name string, result any, play func()) {
 	if *recordings == "" {
-		s.playAlone(t, o)
+		play()
 		return
 	}
 
 	digest, err := testsDigest()
 	must(t, err)
 	version := gjson.Get(call(t, http.MethodGet, o.url()+"/api/version", "", ""), "version").Str
-	file := filepath.Join(*recordings, fmt.Sprintf("%s-%s-%d.json", version, digest, s.seed))
-	if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, &s.steps) == nil {
+	file := filepath.Join(*recordings, fmt.Sprintf("%s-%s-%s.json", version, digest, name))
+	if text, err := os.ReadFile(file); err == nil && json.Unmarshal(text, result) == nil {
 		return
 	}
 
-	s.playAlone(t, o)
+	play()
 	must(t, os.MkdirAll(*recordings, 0o755))
-	must(t, os.WriteFile(file, []byte(encode(s.steps)), 0o644))
+	must(t, os.WriteFile(file, []byte(encode(result)), 0o644))
 }
 
 // playAlone draws the steps, and plays them to Ollama alone.
 func (s *sequence) playAlone(t *testing.T, o *ollama) {
 	events := dice{rand.New(rand.NewPCG(uint64(s.seed), 3))}
+	var seen floor
 	s.play(func(what string, c conversation) response {
 		next := step{What: what, Route: c.route, Body: encode(c.body()), User: c.user}
 		next.NativeRoute, next.WithLogprobs = withLogprobs(c)
 		if len(s.steps) > 0 {
 			next.AfterRestart = events.chance(s.restarts)
 			next.AfterUnload = events.chance(s.unloads)
+			next.AfterPause = (what == "agent" || what == "next task") && c.beginsTask()
 		}
 
 		if next.AfterUnload {
 			o.unload(t)
 		}
 		next.Alone = o.send(t, o.url()+next.Route, "", next.Body)
+		next.Floor = seen.add(t, o, c, next.Alone.PromptTokens)
 		s.steps = append(s.steps, next)
 		return next.Alone.response
 	})
 }
 
-func withLogprobs(c conversation) (route, body string) {
+// beginsTask reports whether the user has spoken last. Only then may a pause come first: within a task, a real model would have called a
+// tool, which the tiny ones cannot.
+func (c conversation) beginsTask() bool {
+	messages := slices.DeleteFunc(slices.Clone(c.messages), func(m message) bool { return m.role == notice })
+	return messages[len(messages)-1].role == user
+}
+
+// native returns the conversation on a route of Ollama's own, without a stream.
+func (c conversation) native() conversation {
 	if c.route != generateRoute {
 		c.route = chatRoute
 	}
 	c.streams = false
+	return c
+}
 
+// floor has the rendered prompts so far. A perfect cache would process each distinct prefix of them once.
+type floor []string
+
+// add returns how many of a prompt's tokens are new, judging by its bytes.
+func (f *floor) add(t testing.TB, o *ollama, c conversation, tokens int) int {
+	c = c.native()
+	fields := c.body()
+	fields["_debug_render_only"] = true
+	fields["truncate"] = false
+	prompt := gjson.Get(call(t, http.MethodPost, o.url()+c.route, "", encode(fields)), "_debug_info.rendered_template").Str
+
+	known := 0
+	for _, earlier := range *f {
+		shared := sort.Search(min(len(earlier), len(prompt)), func(i int) bool { return earlier[:i+1] != prompt[:i+1] })
+		known = max(known, shared)
+	}
+	*f = append(*f, prompt)
+	return tokens * (len(prompt) - known) / len(prompt)
+}
+
+func withLogprobs(c conversation) (route, body string) {
+	c = c.native()
 	fields := c.body()
 	fields["logprobs"] = true
 	fields["top_logprobs"] = 2
@@ -178,6 +218,9 @@ func (s *sequence) playThroughNode(t *testing.T, o *ollama) {
 
 	for i := range s.steps {
 		step := &s.steps[i]
+		if step.AfterPause {
+			step.paused = n.pause(t, o)
+		}
 		if step.AfterRestart {
 			n.restart(t)
 		}
@@ -209,7 +252,8 @@ func (n *node) history(t testing.TB, requests int) (entries []gjson.Result) {
 
 // totals are sums over requests.
 type totals struct {
-	alone, ours, saved   int // tokens
+	alone, floor, saved  int // tokens
+	ours, paused         int // those that clients have waited for, and those in pauses
 	aloneLoads, ourLoads int
 }
 
@@ -217,9 +261,11 @@ func (sum *totals) add(steps []step) {
 	for _, step := range steps {
 		sum.alone += step.Alone.tokens()
 		sum.ours += step.ours.tokens()
+		sum.paused += step.paused.tokens()
+		sum.floor += step.Floor
 		sum.saved += step.saved
 		sum.aloneLoads += step.Alone.Loads
-		sum.ourLoads += step.ours.Loads
+		sum.ourLoads += step.ours.Loads + step.paused.Loads
 	}
 }
 
@@ -257,21 +303,29 @@ func (s *sequence) checkSavings() (broken []string) {
 
 func (s *sequence) checkResponses(t *testing.T, o *ollama) (broken []string) {
 	for i, step := range s.steps {
-		got, want := step.ours.response, step.Alone.response
-		if got == want {
+		if step.ours.response == step.Alone.response {
 			continue
 		}
 
-		difference := fmt.Sprintf("request %d got %+v, want %+v", i+1, got, want)
-		if got.PromptTokens != want.PromptTokens {
-			broken = append(broken, difference)
-		} else if err := step.checkNearTie(t, o); err != nil {
-			broken = append(broken, fmt.Sprintf("%s: %v", difference, err))
+		if err := step.checkDifference(t, o); err != nil {
+			broken = append(broken, fmt.Sprintf("request %d %v", i+1, err))
 		} else {
 			s.nearTies++
 		}
 	}
 	return broken
+}
+
+// checkDifference returns an error unless the two responses differ only by a near tie.
+func (s step) checkDifference(t *testing.T, o *ollama) error {
+	got, want := s.ours.response, s.Alone.response
+	if got.PromptTokens != want.PromptTokens {
+		return fmt.Errorf("got %+v, want %+v", got, want)
+	}
+	if err := s.checkNearTie(t, o); err != nil {
+		return fmt.Errorf("got %+v, want %+v: %w", got, want, err)
+	}
+	return nil
 }
 
 // checkNearTie asks Ollama alone for its logprobs at the token where the two texts part. Two of the routes cannot report any.
@@ -307,6 +361,9 @@ func (s *sequence) String() string {
 	for i, step := range s.steps {
 		events := map[bool]string{true: "  after a restart"}[step.AfterRestart] + map[bool]string{true: "  after an unload"}[step.AfterUnload]
 		ours := strings.ReplaceAll(strings.Trim(fmt.Sprint(step.ours.Prompts), "[]"), " ", "+")
+		if step.paused.Prompts != nil {
+			events += fmt.Sprintf("  after %d in the pause", step.paused.tokens())
+		}
 		fmt.Fprintf(&text, row, i+1, step.What, step.Route, step.User, step.Alone.PromptTokens, step.Alone.tokens(), ours, step.saved, events)
 	}
 
@@ -349,8 +406,9 @@ func (r *report) String() string {
 	}
 
 	var text strings.Builder
-	const row = "%-13s %5v %9v %9v %9v %7v  %-24s %s\n"
-	fmt.Fprintf(&text, "Prompt tokens that llama.cpp has processed:\n"+row, "", "seeds", "alone", "node", "reported", "loads", "node / alone", "the worst")
+	const row = "%-13s %5v %9v %9v %9v %9v %9v %7v  %-24s %s\n"
+	fmt.Fprintf(&text, "Prompt tokens that llama.cpp has processed:\n"+row,
+		"", "seeds", "alone", "floor", "waited", "processed", "reported", "loads", "waited / alone", "the worst")
 	slices.Sort(names)
 	for _, name := range append(slices.Compact(names), "all") {
 		var sum totals
@@ -358,8 +416,9 @@ func (r *report) String() string {
 			sum.add(s.steps)
 		}
 		worst := slices.MaxFunc(byKind[name], func(a, b *sequence) int { return cmp.Compare(a.totals().ratio(), b.totals().ratio()) })
-		fmt.Fprintf(&text, row, name, len(byKind[name]), sum.alone, sum.ours, sum.saved, fmt.Sprintf("%d/%d", sum.ourLoads, sum.aloneLoads),
-			besideGate(sum.ratio(), gates[name]), fmt.Sprintf("%s in seed %d", besideGate(worst.totals().ratio(), worstRatio), worst.seed))
+		fmt.Fprintf(&text, row, name, len(byKind[name]), sum.alone, sum.floor, sum.ours, sum.ours+sum.paused, sum.saved,
+			fmt.Sprintf("%d/%d", sum.ourLoads, sum.aloneLoads), besideGate(sum.ratio(), gates[name]),
+			fmt.Sprintf("%s in seed %d", besideGate(worst.totals().ratio(), worstRatio), worst.seed))
 	}
 
 	slices.Sort(r.failed)

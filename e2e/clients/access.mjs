@@ -198,7 +198,7 @@ async function lesserRoles(page, phone, key, other) {
 
   await giveRole(page, 'ines', 'viewer')
   await phone.getByText('Usage of all users').waitFor({ state: 'detached' })
-  await go(phone, 'Settings')
+  await phone.goto(site + '/ui/#/settings') // only admins have its tab
   await sees(phone, 'main', '.cards')
   await sees(phone, 'Only admins can view node settings')
   await expect(actions(phone)).toHaveCount(0)

@@ -237,8 +237,10 @@ async function twoTabsAtOnce() {
   await secondTab.getByLabel('Message', { exact: true }).fill('Typed in the second tab')
   await expect.poll(() => storedTitles()).toContain('Typed in the second tab')
   await fillStorage(false)
-  await expect.poll(() => storedTitles()).toContain('Typed in the first tab')
-  return [{ draft: 'Typed in the first tab' }, { draft: 'Typed in the second tab' }]
+
+  const both = { draft: 'Typed in the second tab\nTyped in the first tab' }
+  await expectShown(both, secondTab)
+  return [both]
 }
 
 const storedTitles = () => page.evaluate(async () => {

@@ -42,7 +42,7 @@ try {
   await expect(page.locator('.turn .foot')).toHaveText(closed ? /: \d+ tokens, / : /: first token after/)
 
   await page.getByRole('button', { name: 'Retry', exact: true }).click()
-  await page.getByText('has reached').waitFor()
+  await page.getByText('You have reached the daily quota').waitFor()
 } catch (problem) {
   console.log(await page.locator('body').innerText())
   throw problem

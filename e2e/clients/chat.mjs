@@ -363,8 +363,8 @@ async function theScrollPositionStays() {
   await reply.end()
   await expect.poll(position, 'after new text').toBe(300)
 
-  await page.getByRole('link', { name: 'Nodes', exact: true }).click()
-  await page.getByRole('heading', { name: 'Nodes' }).waitFor()
+  await page.getByRole('link', { name: 'Models', exact: true }).click()
+  await page.getByRole('heading', { name: 'Models' }).waitFor()
   await page.getByRole('link', { name: 'Chat', exact: true }).click()
   await expect.poll(position, 'after another view').toBe(300)
 

@@ -86,7 +86,7 @@ async function aRowStaysOpen() {
 async function loseContact() {
   await open('nodes')
   await page.locator('.list tr', { hasText: 'mini' }).getByText('Unreachable').waitFor()
-  await page.locator('.list tr', { hasText: 'studio' }).getByRole('button', { name: 'Drain' }).click()
+  await page.locator('.list tr', { hasText: 'studio' }).getByRole('button', { name: 'Reserve…' }).click()
   console.log('step: moved')
   await page.getByRole('dialog').getByText('this dialog may be out of date').waitFor()
   if (shots) await page.screenshot({ path: `${shots}/lost-dialog.png` })

@@ -145,7 +145,7 @@ try {
   const withCaches = (offs) => (_, step) => ({ ...status(0, step), nodes: offs.map((off, i) => ({ ...machine(10 + i, step), os: 'linux', cache_off: off })), self: 'n10' })
   const advice = page.locator('.advice', { hasText: 'KV cache' })
   invent = withCaches(offs)
-  await expect(advice).toHaveText(/off on machine-13, and processing prompts again has cost 4 min\. .* sudo ollamamax cache on there/, { useInnerText: true })
+  await expect(advice).toHaveText(/off on machine-13, and processing prompts again has cost 4 min\. .* unencrypted .* sudo ollamamax cache on there/, { useInnerText: true })
   invent = withCaches(offs.slice(0, 2))
   await advice.waitFor({ state: 'detached' })
 

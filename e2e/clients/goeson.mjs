@@ -1,33 +1,24 @@
-// A phone in a chat. Says "away" when an answer is being written: then the phone is without a network for a while, and the answer has to arrive as if nothing had
-// happened. Says "now NAME." during the next one: then the machine that serves the page loses its power, and the sentence has to go on.
+// A user chats on a phone. During the first response, mini loses its power, although it serves the page, and another node has to finish the
+// response. During the second one the phone is offline for a while, and the response has to arrive as if nothing had happened.
+// The script says what it needs, such as "lose mini", and the test makes that happen.
 import assert from 'node:assert/strict'
 import { compute, eventually, expect, launch } from './browser.mjs'
+import { watch } from './checks.mjs'
+
+/** @typedef {import('playwright-core').Page} Page */
 
 const { LINK: link } = process.env
-const browser = await launch()
-
-/**
- * Runs in the page. The next response falls silent after some records, so it cannot end before the plug is pulled, however late that is.
- * window.entry is the node that got the request. The header may name another one, because the feed moves after a stall.
- */
-async function holdNextResponse(records) {
-  const { self } = await import('./feed.js'), { fetch } = window
-  window.fetch = async (url, options) => {
-    if (!url.endsWith('/api/chat')) return fetch(url, options)
-    window.fetch = fetch
-    window.entry = self().name
-    const response = await fetch(url, options), { signal } = options
-    const held = new TransformStream({
-      start: (stream) => signal.addEventListener('abort', () => stream.error(signal.reason)),
-      transform(bytes, stream) {
-        let end = 0
-        while (end < bytes.length && records > 0) if (bytes[end++] === 0x0a) records--
-        if (end) stream.enqueue(bytes.subarray(0, end))
-      },
-    })
-    return response.ok ? new Response(response.body.pipeThrough(held, { preventClose: true }), response) : response
-  }
-}
+const mini = 'http://10.11.43.1:11435'
+const browser = await launch('--no-proxy-server')
+const context = await browser.newContext({ viewport: { width: 390, height: 600 } })
+/** @type {string[]} */
+const problems = []
+/** The origin of each chat request. @type {string[]} */
+const entryNodes = []
+context.on('page', (opened) => watch(opened, problems))
+context.on('request', (request) => request.url().endsWith('/api/chat') && entryNodes.push(new URL(request.url()).origin))
+const page = await context.newPage(), tab = await context.newPage()
+const answer = page.locator('.a').last(), ended = page.getByText('first token after')
 
 /** Runs in the page before its scripts. window.reportLateHeartbeats has the feed say that each node has been silent for 1.5 s. */
 function tapFeed() {
@@ -51,71 +42,110 @@ function tapFeed() {
   }
 }
 
-try {
-  const context = await browser.newContext({ viewport: { width: 390, height: 600 } }), page = await context.newPage(), problems = []
-  page.on('pageerror', (error) => problems.push(error.stack))
-  page.on('console', (m) => m.type() === 'error' && m.text().includes('Content Security Policy') && problems.push(m.text()))
+/** Drops Markdown's signs, which appear and vanish as a text grows. @type {(text: string) => string} */
+const letters = (text) => text.replace(/[\W_]/g, '')
+
+/** Returns the letters of the response, without the marks of a failover. @type {() => Promise<string>} */
+const shown = async () => letters(await answer.evaluate((original) => {
+  const copy = original.cloneNode(true)
+  for (const aside of copy.querySelectorAll('.seam, .thoughts')) aside.remove()
+  return copy.textContent
+}))
+
+/** Waits for the font, which is the last file that a page loads. @type {(on: Page) => Promise<unknown>} */
+const preloaded = (on) => on.waitForFunction(() => [...document.fonts].some((font) => font.status === 'loaded'))
+
+async function newChat() {
+  await page.getByRole('button', { name: 'New chat' }).click()
+  await expect(answer).toHaveCount(0)
+}
+
+/** Asks the question, and waits until the response has begun. @param {Page} on */
+async function ask(on) {
+  await on.getByLabel('Model').selectOption('story')
+  await on.getByLabel('Message').fill('Tell me a story.')
+  await on.keyboard.press('Enter')
+  await expect(on.locator('.a .text')).toHaveText(/(\S+\s+){4}/)
+}
+
+/** The second tab has not opened the chat when mini fails. */
+async function signIn() {
   await page.addInitScript(tapFeed)
   await page.goto(link)
   await page.getByRole('button', { name: 'Get my API key' }).click()
   await page.getByRole('button', { name: 'Open OllamaMax' }).click()
   await page.getByRole('link', { name: 'Chat' }).click()
-  await page.getByLabel('Model').selectOption('story')
-  const answer = page.locator('.a').last(), ended = page.getByText('first token after')
-  const text = async () => (await answer.locator('p').allTextContents()).join('')
-  const ask = async () => {
-    const before = await page.locator('.a').count()
-    await page.getByLabel('Message').fill('Tell me a story.')
-    await page.keyboard.press('Enter')
-    await expect(page.locator('.a')).toHaveCount(before + 1)
-    await expect.poll(async () => (await text()).length, { intervals: [50] }).toBeGreaterThanOrEqual(80)
-  }
-  await ask()
-  await page.evaluate(() => window.reportLateHeartbeats())
-  console.log('away')
-  await ended.waitFor()
-  await expect(answer.locator('.seam'), 'nothing stopped, and the page says that something did').toHaveCount(0)
+  await tab.goto(mini + '/ui/#/')
+  await Promise.all([page, tab].map(preloaded))
+}
 
-  // Plain http has no clipboard API, and Copy works.
+/** On a busy machine, a stall may have moved the page to another node. A reload brings it back. */
+async function askMini() {
+  await ask(page)
+  while (entryNodes.at(-1) !== mini) {
+    await page.reload()
+    await preloaded(page)
+    await newChat()
+    await ask(page)
+  }
+}
+
+/** Returns the letters of the finished response. */
+async function loseMini() {
+  await askMini()
+  const at = Date.now()
+  console.log('need lose mini.')
+
+  await expect(answer.locator('.seam').last(), 'another node resumes the response').toHaveText(/^(studio|tower) resumed$/)
+  console.log(`the response was resumed after ${Date.now() - at} ms`)
+  await ended.waitFor()
+  assert.match(entryNodes.at(-1), /^http:\/\/10\.11\.43\.[23]:11435$/)
+  await expect(page.locator('.served')).toHaveText(/Connected to (studio|tower)/)
+  return shown()
+}
+
+/** Plain HTTP has no clipboard API, and Copy works. */
+async function copyResponse() {
   assert.equal(await compute(page, () => navigator.clipboard), undefined)
   await page.getByRole('button', { name: 'Copy', exact: true }).click()
   await page.getByLabel('Message').press('Control+V')
-  await eventually(async () => {
-    const pasted = await page.getByLabel('Message').inputValue()
-    assert.equal(pasted.replace(/[\W_]/g, '').slice(0, 40), (await text()).replace(/[\W_]/g, '').slice(0, 40))
-  })
+  await eventually(async () => assert.equal(letters(await page.getByLabel('Message').inputValue()), await shown()))
+}
 
-  // Another tab shows the overview, and has not opened the chat when its machine fails.
-  const tab = await context.newPage()
-  await tab.goto(page.url().replace(/#.*/, '#/'))
-  await tab.waitForFunction(() => performance.getEntriesByType('resource').some((e) => e.name.includes('marked')))
-  await page.getByRole('button', { name: 'New chat' }).click()
-  await page.evaluate(holdNextResponse, 90) // about half of the story
-  await ask()
-  const server = async () => (await page.locator('.served span').textContent()).replace('Connected to ', '')
-  const had = await text(), served = await page.evaluate(() => window.entry), at = Date.now()
-  console.log(`now ${served}.`)
-  let went = 0, length = had.length, grew = at, stall = 0
-  await expect.poll(async () => {
-    stall = Math.max(stall, Date.now() - grew)
-    if ((await text()).length > length) [length, grew] = [(await text()).length, Date.now()]
-    if (!went && await answer.locator('.seam').count()) went = Date.now() - at
-    return page.locator('main').innerText()
-  }, { intervals: [300] }).toContain('first token after')
-  console.log(`the longest stall was ${stall} ms`)
-  const letters = (s) => s.replace(/[\W_]/g, '') // Markdown's signs appear and vanish as the text grows
-  await expect.poll(async () => letters(await text())).toMatch(new RegExp('^' + letters(had.slice(0, 60))))
-  await expect.poll(async () => (await text()).length).toBeGreaterThan(had.length + 50)
-  await page.locator('.served', { hasText: 'Connected to ', hasNotText: served }).waitFor({ state: 'attached' }) // a phone's chat hides the header
-  await page.goto(page.url().replace(/#.*/, '#/requests'))
+async function goOffline() {
+  await newChat()
+  await ask(page)
+  await page.evaluate(() => window.reportLateHeartbeats())
+  console.log('need lose phone.')
+  await ended.waitFor()
+  await expect(answer.locator('.seam'), 'nothing stopped, and the page says that something did').toHaveCount(0)
+}
+
+async function useOtherViews() {
+  await page.goto(mini + '/ui/#/requests')
   await expect(page.locator('.reqs .finished', { hasText: 'failed over' })).toHaveCount(1)
   await tab.getByRole('link', { name: 'Chat' }).click()
-  await tab.getByLabel('Model').selectOption('story')
-  await tab.getByLabel('Message').fill('And then?')
-  await tab.keyboard.press('Enter')
-  await tab.locator('.a .text p').first().waitFor()
+  await ask(tab)
+}
+
+/** Proves that the browser enforces the policy, and that this script would have noticed a violation. */
+async function violatePolicy() {
+  await page.evaluate(() => fetch('data:,').catch(() => {}))
+  await expect.poll(() => problems.join()).toContain('connect-src')
+}
+
+try {
+  await signIn()
+  const resumed = await loseMini()
+  await copyResponse()
+  await goOffline()
+  await expect.poll(shown, 'the same question gets the same text with and without a failover').toBe(resumed)
+  await useOtherViews()
   assert.deepEqual(problems, [])
-  console.log(`it went on after ${went} ms; ${served} served the page, then ${await server()}`)
+  await violatePolicy()
+} catch (problem) {
+  console.log(problems, entryNodes, await page.locator('body').innerText())
+  throw problem
 } finally {
   await browser.close()
 }

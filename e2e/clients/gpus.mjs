@@ -132,8 +132,11 @@ async function inventTheFeed() {
   await page.route('**/api/v1/doctor*', (route) => route.fulfill(doctor))
   await page.routeWebSocket(/\/api\/v1\/ws/, (socket) => {
     const send = (type, data) => socket.send(JSON.stringify({ type, data }))
-    send('models', [{ name: 'small', replicas: [{ node: 'nas' }] }])
-    keepUpdating(page, socket, 200, () => send('nodes', { self: invented[0].id, quorum: true, nodes: invented }))
+    keepUpdating(page, socket, 200, () => {
+      const outage = invented.some((n) => n.name === 'nas' && n.unavailable) ? 'reserved' : undefined
+      send('models', [{ name: 'small', available: !outage, replicas: [{ node: 'nas', outage }] }])
+      send('nodes', { self: invented[0].id, quorum: true, nodes: invented })
+    })
   })
 }
 

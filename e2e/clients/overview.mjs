@@ -30,13 +30,21 @@ const node = (name, more) => ({
   engine: { kind: 'ollama', condition: 'ready' }, memory: { total: 2 ** 35, free: 2 ** 34 }, ...more,
 })
 
+/** Returns what the node would report about a replica. @type {(n: object) => string | undefined} */
+function outageOf(n) {
+  if (n.asleep) return undefined
+  if (n.condition === 'dead') return n.intermittent || n.leaving ? 'away' : 'offline'
+  return n.engine.condition === 'down' ? 'engine_offline' : undefined
+}
+
 /** @type {(home: {nas?: object, pc?: object, tower?: object, quorum?: boolean, models?: object, faults?: object[]}) => void} */
 function sendHome({ quorum = true, models = holders, faults = [], ...changes }) {
   const nodes = ['nas', 'pc', 'tower'].map((name) => node(name, changes[name]))
-  const replica = (n) => ({ node: n.name, size: 2e9, condition: n.condition, asleep: n.asleep, down: n.engine.condition === 'down' })
-  const model = ([name, on]) => ({
-    name, replicas: nodes.filter((n) => on.includes(n.name)).map(replica), only_copy: on.length === 1,
-  })
+  const replica = (n) => ({ node: n.name, size: 2e9, condition: n.condition, asleep: n.asleep, outage: outageOf(n) })
+  const model = ([name, on]) => {
+    const replicas = nodes.filter((n) => on.includes(n.name)).map(replica)
+    return { name, replicas, available: replicas.some((r) => !r.outage), only_copy: on.length === 1 }
+  }
 
   send('nodes', { self: 'nas', quorum, nodes })
   send('models', Object.entries(models).map(model))

@@ -94,9 +94,9 @@ async function eachTypeHasItsControl() {
   await submit()
   await inEffect('fault.healing', 'propose')
 
-  await page.getByRole('switch', { name: 'Speed probes and background loads', checked: true }).click()
+  await page.getByRole('switch', { name: 'Speed probes and other background work', checked: true }).click()
   await inEffect('schedule.background_work', false)
-  await page.getByRole('switch', { name: 'Speed probes and background loads', checked: false }).click()
+  await page.getByRole('switch', { name: 'Speed probes and other background work', checked: false }).click()
   await inEffect('schedule.background_work', true)
 
   await click('Edit Replace a lost replica after')

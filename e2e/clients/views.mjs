@@ -88,6 +88,11 @@ async function roles() {
   await signOut()
 
   await signIn(keys.restricted)
+
+  // The address is still that of the viewer's last page.
+  await text('There is no model named “sentence:latest”.')
+  await link('Models')
+  await expect(page.locator('.not-found')).toHaveCount(0)
   await text('Only studio has embed.')
   await assertAbsent(page.locator('main').getByText(/sentence|<img|Replicate\b/).filter({ visible: true }), 'a key for one model sees more')
   await link('Requests')
@@ -275,7 +280,7 @@ async function update() {
   await row('copied').waitFor()
   await button('Check for updates').click()
   await text(/these originals: copied on studio/)
-  await text('embed was left out: no registry has it.')
+  await text(/embed, .* were left out, each for this reason: no registry has it\./)
   await check('update')
   await button('Update').click()
   await text('Updating copied.')

@@ -110,7 +110,7 @@ func TestADoubleClickJoinsTheCluster(t *testing.T) {
 	pc.run(t, "reg", "add", `HKCU\Environment`, "/v", "OLLAMA_NUM_PARALLEL", "/d", "3").succeeded(t)
 	clickLogin(t, pc)
 
-	// With SmartScreen's and UAC's dialogs, which Wine does not show, these are the six steps. Any further question would time out.
+	// With SmartScreen's and UAC's dialogs, which Wine does not show, these are the seven steps. Any further question would time out.
 	command, _ := api.JoinCommands(nas.token(t), &cluster.Node{APIAddr: nasAddress + ":11435"})
 	window := pc.doubleClick(t, downloaded)
 	clickPaste(t, window, command)
@@ -118,6 +118,8 @@ func TestADoubleClickJoinsTheCluster(t *testing.T) {
 	window.enter(t, "y")
 	clickQuitOllama(t, pc, window)
 	window.expect(t, "has joined the cluster")
+	window.expect(t, "Copy 1 model")
+	window.enter(t, "n")
 
 	clickCheckSignIn(t, pc, 1)
 	if got := clickEnd(t, window).succeeded(t); strings.Contains(got, "--take-port") {

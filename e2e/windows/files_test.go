@@ -5,10 +5,12 @@ package windows
 import (
 	"fmt"
 	"net/http"
+	"os"
 	"slices"
 	"strings"
 	"sync"
 	"testing"
+	"time"
 )
 
 func TestASupervisedOllamaAndItsRunnerLeaveNothingBehind(t *testing.T) {
@@ -84,4 +86,47 @@ func TestTheNodesOwnListsFailNoChangeOfAModel(t *testing.T) {
 	if log := node.output(); strings.Contains(log, "status 500") {
 		t.Errorf("got a failed probe of Ollama, want none:\n%s", log)
 	}
+}
+
+// This deletion goes straight to Ollama, so the node cannot see it coming. It comes at the worst moment, while a list is running if there is
+// one. A create, a copy and a pull remove the same folder, and fail in the same way.
+func TestTheNodesTimersFailNoCommandOfOllamas(t *testing.T) {
+	pc := newPC(t)
+	pc.startOllama(t)
+	pc.create(t, ollamaURL, "story", enginePart("sentence.gguf"))
+	pc.create(t, ollamaURL, "old", enginePart("sentence.gguf"))
+	check(t, os.Remove(pc.path(manifestsPin)))
+
+	const slowAddress = "127.0.0.1:11500"
+	pc.copyIn(t, testPrograms+`\slowlist.exe`, built("slowlist.exe"))
+	proxy := pc.background(t, testPrograms+`\slowlist.exe`, slowAddress, ollamaURL, ollamaModels+`\manifests`)
+	pc.await(t, "http://"+slowAddress+"/api/version")
+	pc.serve(t, "--engine-url", "http://"+slowAddress)
+	pc.awaitReplicas(t, "story", pcName)
+
+	// A node that is in use runs its timers at their full pace. The slowest has an interval of 30 s.
+	const slowestTimer = 33 * time.Second
+	reads := func() int {
+		return strings.Count(proxy.output(), "/api/tags") + strings.Count(proxy.output(), "/api/show")
+	}
+	hasReadWithin := func(d time.Duration) bool {
+		before := reads()
+		for end := time.Now().Add(d); time.Now().Before(end) && reads() == before; time.Sleep(100 * time.Millisecond) {
+			pc.get(nodeURL + "/api/ps")
+		}
+		return reads() > before
+	}
+
+	// A node reads the manifests a few times after its start. The wait ends when it has stopped, or in the middle of a read.
+	isReading := true
+	for try := 0; isReading && try < 15; try++ {
+		isReading = hasReadWithin(slowestTimer)
+	}
+	if isReading {
+		t.Error("the node keeps reading the manifests, want it to wait for a change")
+	}
+	if got := pc.request(http.MethodDelete, ollamaURL+"/api/delete", `{"model":"old"}`); got.status != http.StatusOK {
+		t.Fatalf("got %+v, want the model deleted", got)
+	}
+	eventually(t, "the node has seen the deletion", func() bool { return pc.lists(nodeURL, "story") && !pc.lists(nodeURL, "old") })
 }

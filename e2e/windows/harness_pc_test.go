@@ -25,6 +25,7 @@ const (
 	ollamaExe      = ollamaFolder + `\ollama.exe`
 	ollamaApp      = ollamaFolder + `\ollama app.exe`
 	ollamaModels   = profile + `\.ollama\models`
+	manifestsPin   = ollamaModels + `\manifests\desktop.ini`
 	ollamaShortcut = profile + `\AppData\Roaming\Microsoft\Windows\Start Menu\Programs\Startup\Ollama.lnk`
 
 	testPrograms = `C:\tests`
@@ -161,8 +162,9 @@ func (pc *windowsPC) serve(t *testing.T, args ...string) *program {
 func (pc *windowsPC) create(t *testing.T, url, model, gguf string, lines ...string) {
 	t.Helper()
 	if url != nodeURL {
-		// Ollama removes this folder if it is empty, and fails if any client's list has it open. A node cannot see a direct request coming.
-		pc.write(t, ollamaModels+`\manifests\desktop.ini`, "")
+		// Ollama removes this folder if it is empty, and fails if a list has it open. Tests ask for lists, and a node polls until Ollama
+		// has a model, whose path shows the folder to watch.
+		pc.write(t, manifestsPin, "")
 	}
 
 	pc.copyIn(t, downloads+`\weights.gguf`, gguf)

@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/member"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 	"github.com/ollamamax/ollamamax/internal/portproxy"
 )
@@ -31,7 +32,7 @@ type parentPC struct{ *windowsPC }
 
 func (pc parentPC) install(t *testing.T) {
 	t.Helper()
-	pc.await(t, "http://"+portkeeper.Moved+"/api/version")
+	pc.await(t, "http://"+netx.MovedOllama+"/api/version")
 	pc.ollamamax(t, "install", "--take-port").succeeded(t)
 	pc.awaitServer(t, "node")
 }
@@ -92,7 +93,7 @@ func (pc parentPC) measureRefusals(t *testing.T, what string, do func()) {
 		_ = pc.inside(func() error {
 			var since time.Time
 			for ; ctx.Err() == nil || (!since.IsZero() && time.Since(since) < time.Second); time.Sleep(2 * time.Millisecond) {
-				conn, err := net.Dial("tcp", portkeeper.Usual)
+				conn, err := net.Dial("tcp", netx.UsualOllama)
 				if err != nil && since.IsZero() {
 					since = time.Now()
 				}
@@ -120,7 +121,7 @@ func TestTheParentServesThePortWhileTheNodeIsDown(t *testing.T) {
 	pc.run(t, "reg", "add", `HKCU\Environment`, "/v", "OLLAMA_HOST", "/d", "localhost:11433", "/f").succeeded(t)
 	pc.login(t)
 	pc.install(t)
-	pc.create(t, "http://"+portkeeper.Moved, "mine", enginePart("sentence.gguf"))
+	pc.create(t, "http://"+netx.MovedOllama, "mine", enginePart("sentence.gguf"))
 
 	// A killed node comes back by itself.
 	for range 3 {
@@ -198,7 +199,7 @@ func startHeldOllama(t *testing.T, pc parentPC) *heldOllama {
 
 	var listener net.Listener
 	check(t, pc.inside(func() (err error) {
-		listener, err = net.Listen("tcp", portkeeper.Moved)
+		listener, err = net.Listen("tcp", netx.MovedOllama)
 		return err
 	}))
 	server := &http.Server{Handler: ollama}

@@ -16,15 +16,17 @@ import (
 
 // These are the places of the two kinds of installation.
 const (
-	userFolder  = localAppData + `\Programs\OllamaMax`
-	userProgram = userFolder + `\ollamamax.exe`
-	userData    = profile + `\.ollamamax`
-	userRunKey  = `HKCU\Software\Microsoft\Windows\CurrentVersion\Run`
-	userAppKey  = `HKCU\Software\Microsoft\Windows\CurrentVersion\Uninstall\OllamaMax`
+	userFolder   = localAppData + `\Programs\OllamaMax`
+	userProgram  = userFolder + `\ollamamax.exe`
+	userData     = profile + `\.ollamamax`
+	userShortcut = profile + `\AppData\Roaming\Microsoft\Windows\Start Menu\Programs\OllamaMax.lnk`
+	userRunKey   = `HKCU\Software\Microsoft\Windows\CurrentVersion\Run`
+	userAppKey   = `HKCU\Software\Microsoft\Windows\CurrentVersion\Uninstall\OllamaMax`
 
-	machineProgram = `C:\Program Files\OllamaMax\ollamamax.exe`
-	machineFolder  = `C:\ProgramData\OllamaMax`
-	machineKey     = `HKLM\SYSTEM\CurrentControlSet\Services\ollamamax`
+	machineProgram  = `C:\Program Files\OllamaMax\ollamamax.exe`
+	machineFolder   = `C:\ProgramData\OllamaMax`
+	machineShortcut = `C:\ProgramData\Microsoft\Windows\Start Menu\Programs\OllamaMax.lnk`
+	machineKey      = `HKLM\SYSTEM\CurrentControlSet\Services\ollamamax`
 )
 
 func TestAUserInstallsUpgradesAndUninstallsWithoutAnAdministrator(t *testing.T) {
@@ -122,11 +124,10 @@ func TestAPerUserInstallationContinuesTheNodeOfServeAndLeavesItBehind(t *testing
 	node.kill()
 	pc.ollamamax(t, "uninstall", "--force").failed(t, "not installed")
 
-	// At a terminal, install also offers the KV cache.
+	// These flags leave nothing to ask at a terminal.
 	terminal := pc.terminal(t, `"`+downloaded+`" install --listen 127.0.0.1:11435 --take-port=false`)
-	terminal.expect(t, "Turn it on?")
-	terminal.enter(t, "y")
-	terminal.wait(t).succeeded(t, "If you passed flags", "Done.")
+	terminal.wait(t).succeeded(t, "If you passed flags")
+	pc.ollamamax(t, "cache", "on").succeeded(t, "Done.")
 	pc.checkUserNode(t, identity)
 	pc.run(t, userProgram, "uninstall").succeeded(t, "was kept", "Deleted the KV cache")
 	pc.checkUninstalled(t)
@@ -237,6 +238,62 @@ func TestAWideRuleStaysAndDoctorSaysHowToReplaceIt(t *testing.T) {
 	if output := pc.ollamamax(t, "doctor").output; strings.Contains(output, "Firewall") {
 		t.Errorf("doctor still warns:\n%s", output)
 	}
+}
+
+func TestInstallReplacesTheBlockRulesOfACancelledQuestion(t *testing.T) {
+	pc := newPC(t)
+	for _, protocol := range []string{"TCP", "UDP"} {
+		pc.runAsAdmin(t, "netsh", "advfirewall", "firewall", "add", "rule", "name=OllamaMax", "dir=in", "action=block", "protocol="+protocol,
+			"profile=private", "program="+strings.ToLower(userProgram), "id="+protocol+" Query User{1}"+userProgram).succeeded(t)
+	}
+
+	pc.ollamamax(t, "install").succeeded(t)
+	pc.checkRules(t, userProgram)
+}
+
+func TestTheStartMenuOpensTheWebUI(t *testing.T) {
+	pc := newPC(t)
+	pc.startOllama(t)
+	pc.ollamamax(t, "install").succeeded(t)
+	if !pc.exists(userShortcut) {
+		t.Errorf("got no %s, want one", userShortcut)
+	}
+
+	t.Log("The window closes by itself, unless the node has to be started.")
+	pc.open(t, `"`+userProgram+`" ui`).wait(t).succeeded(t)
+	clickCheckSignIn(t, pc, 1)
+	pc.powerOff(t)
+	pc.powerOn(t)
+	window := pc.open(t, `"`+userProgram+`" ui`)
+	window.expect(t, "its node does not respond")
+	clickCheckSignIn(t, pc, 2)
+	window.close(t)
+
+	t.Log("The entry moves with the kind of installation, and goes with it.")
+	pc.runAsAdmin(t, downloaded, "install", "--user=false").succeeded(t)
+	if pc.exists(userShortcut) || !pc.exists(machineShortcut) {
+		t.Errorf("got an entry for the user: %t, and for all users: %t; want only the second", pc.exists(userShortcut), pc.exists(machineShortcut))
+	}
+
+	// Only this entry can be opened, because Wine's shortcuts lose the characters of the user's name.
+	pc.background(t, "start", machineShortcut)
+	clickCheckSignIn(t, pc, 3)
+	pc.runAsAdmin(t, machineProgram, "uninstall").succeeded(t)
+	pc.checkUninstalled(t)
+
+	t.Log("No helper waits to delete the program that has uninstalled itself. Windows does that at the next boot.")
+	if got := slices.Concat(pc.processes(t, "cmd.exe"), pc.processes(t, "ping.exe")); len(got) > 0 {
+		t.Errorf("got the processes %+v, want none", got)
+	}
+	oldPrograms := func() []string {
+		files, _ := filepath.Glob(pc.path(localAppData + `\Temp\ollamamax.exe*`))
+		return files
+	}
+	if got := oldPrograms(); len(got) != 1 {
+		t.Errorf("got %q in the temporary folder, want the program", got)
+	}
+	pc.reboot(t)
+	eventually(t, "the temporary folder has no program", func() bool { return len(oldPrograms()) == 0 })
 }
 
 func TestTheConnectServiceStillNeedsAnAdministrator(t *testing.T) {
@@ -428,10 +485,12 @@ func (pc *windowsPC) checkUninstalled(t *testing.T) {
 			t.Logf("these files are left: %q, and these processes: %+v", left, pc.processes(t, "ollamamax.exe"))
 		}
 	}()
-	eventually(t, "no copy of the program is left", func() bool {
+	eventually(t, "no copy of the program is left outside the temporary folder", func() bool {
 		left = nil
 		_ = filepath.WalkDir(pc.path(`C:\`), func(path string, _ fs.DirEntry, _ error) error {
-			if strings.HasPrefix(filepath.Base(path), "ollamamax.exe") && path != pc.path(downloaded) {
+			// A program that was still running is left to Windows' cleaning of temporary files.
+			isTemporary := strings.EqualFold(filepath.Base(filepath.Dir(path)), "Temp")
+			if strings.HasPrefix(filepath.Base(path), "ollamamax.exe") && path != pc.path(downloaded) && !isTemporary {
 				left = append(left, path)
 			}
 			return nil
@@ -440,13 +499,14 @@ func (pc *windowsPC) checkUninstalled(t *testing.T) {
 	})
 
 	for what, isLeft := range map[string]bool{
-		"a process":        len(pc.processes(t, "ollamamax.exe")) > 0,
-		"the folder":       pc.exists(userFolder) || pc.exists(`C:\Program Files\OllamaMax`),
-		"the mark":         pc.exists(userData + `\installed`),
-		"the Run key":      pc.registry(t, userRunKey)["OllamaMax"] != "",
-		"the app's entry":  pc.registry(t, userAppKey) != nil,
-		"the PATH's entry": strings.Contains(pc.registry(t, `HKCU\Environment`)["Path"], "OllamaMax"),
-		"a firewall rule":  len(pc.firewallRules(t)) > 0,
+		"a process":              len(pc.processes(t, "ollamamax.exe")) > 0,
+		"the folder":             pc.exists(userFolder) || pc.exists(`C:\Program Files\OllamaMax`),
+		"the mark":               pc.exists(userData + `\installed`),
+		"the Start menu's entry": pc.exists(userShortcut) || pc.exists(machineShortcut),
+		"the Run key":            pc.registry(t, userRunKey)["OllamaMax"] != "",
+		"the app's entry":        pc.registry(t, userAppKey) != nil,
+		"the PATH's entry":       strings.Contains(pc.registry(t, `HKCU\Environment`)["Path"], "OllamaMax"),
+		"a firewall rule":        len(pc.firewallRules(t)) > 0,
 	} {
 		if isLeft {
 			t.Errorf("%s is left", what)

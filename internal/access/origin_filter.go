@@ -7,6 +7,7 @@
 package access
 
 import (
+	"maps"
 	"mime"
 	"net"
 	"net/http"
@@ -164,11 +165,9 @@ func (f *originFilter) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 
 	// Only nodes may set the internal headers. UnaddressedHeader comes from `ollamamax connect`, which is no node.
-	for key := range r.Header {
-		if strings.HasPrefix(key, "X-Ollamamax-") && key != cluster.UnaddressedHeader {
-			delete(r.Header, key)
-		}
-	}
+	maps.DeleteFunc(r.Header, func(key string, _ []string) bool {
+		return strings.HasPrefix(key, "X-Ollamamax-") && key != cluster.UnaddressedHeader
+	})
 	f.next.ServeHTTP(w, r)
 }
 

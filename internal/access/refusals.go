@@ -1,6 +1,7 @@
 package access
 
 import (
+	"cmp"
 	"errors"
 	"net/http"
 	"slices"
@@ -96,9 +97,4 @@ func higherRoleHint(pattern string, who cluster.Caller, need cluster.UserRole) s
 	return hint
 }
 
-func nameOf(c cluster.Caller) string {
-	if c.User == "" {
-		return "this API key"
-	}
-	return c.User
-}
+func nameOf(c cluster.Caller) string { return cmp.Or(c.User, "this API key") }

@@ -143,7 +143,7 @@ func (s *Sessions) subject(claims sessionClaims, state *cluster.State, now time.
 
 	k, err := state.Key(claims.Subject, now)
 	if err != nil {
-		return cluster.Caller{}, signInAgain("the API key of this session was revoked or has expired")
+		return cluster.Caller{}, signInAgain("the API key of this session was revoked or rotated, or has expired")
 	}
 	return callerOf(k), nil
 }

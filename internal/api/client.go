@@ -247,6 +247,8 @@ func errorIn(body []byte) error {
 			Message: plaintext.Message(e.Message),
 			Hint:    plaintext.Line(e.Hint),
 			Origin:  plaintext.Line(e.Origin),
+
+			LastReplicas: e.LastReplicas,
 		}
 	}
 

@@ -1,9 +1,10 @@
 package api
 
 import (
-	"fmt"
+	"strconv"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
 // anyProgram finds OllamaMax in a shell of Linux or macOS, whether it was installed from a package or just unpacked.
@@ -12,8 +13,7 @@ const anyProgram = `"$(command -v ollamamax || echo ./ollamamax)"`
 // JoinListen returns the --listen option that exposes a new node as the entry node is, with a space before it. It returns "" if the entry
 // node is nil or not exposed.
 func JoinListen(entryNode *cluster.Node) string {
-	const ollamaPort = 11434
-	const usualPort = 11435
+	const usualPort = "11435"
 
 	addr, exposed := entryNode.OnNetwork()
 	if !exposed {
@@ -21,11 +21,11 @@ func JoinListen(entryNode *cluster.Node) string {
 	}
 
 	// The entry node may have taken over Ollama's port, but on the new machine Ollama still has it.
-	port := addr.Port()
-	if port == ollamaPort {
+	port := strconv.Itoa(int(addr.Port()))
+	if port == netx.OllamaPort {
 		port = usualPort
 	}
-	return fmt.Sprintf(" --listen :%d", port)
+	return " --listen :" + port
 }
 
 // ServeCommand returns what a user types on a new machine with Linux or macOS to join without a service.

@@ -31,6 +31,8 @@ type Replica struct {
 	// Spread says how the node runs the model together with others, or why it cannot; "" if it runs the model alone.
 	Spread    string `json:"spread,omitempty"`
 	CannotRun bool   `json:"cannot_run,omitempty"` // the model is split, and no set of nodes can run it now
+	// Outage says why the replica serves no requests now. It is missing if it does.
+	Outage cluster.Outage `json:"outage,omitempty"`
 }
 
 // ModelDigest returns the digest of the replica's model, also if the replica has only the weights.
@@ -58,6 +60,10 @@ type Model struct {
 	// InOtherEngines lists the added engines that have a model of this name. They serve prompts, but do not count as the cluster's
 	// replicas.
 	InOtherEngines []Replica `json:"in_other_engines,omitempty"`
+	// Available says that a replica has no Outage, or that a fallback provider which the caller may use serves the model now.
+	Available bool `json:"available"`
+	// Aliases are the aliases that list the model, sorted.
+	Aliases []string `json:"aliases,omitempty"`
 	// Reranker says that an Ollama has the model as a reranker, which serves /v1/rerank and does not chat.
 	Reranker bool `json:"reranker,omitempty"`
 	// OnlyCopy says that the model has a single replica although another node could hold a second one, and nobody has asked for just one.

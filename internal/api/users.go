@@ -45,7 +45,7 @@ type Key struct {
 	NoFallback bool `json:"no_reserve,omitempty"`
 	// Priority is high or low, or empty for normal.
 	Priority string `json:"priority,omitempty"`
-	// OtherKeys is the number of the user's other keys.
+	// OtherKeys is the number of the user's other keys that have not expired.
 	OtherKeys int `json:"other_keys,omitempty"`
 	// Restored describes the rights of a new key whose user is from a backup.
 	Restored string `json:"restored,omitempty"`
@@ -111,6 +111,7 @@ type InvitationRequest struct {
 
 // Invitation is a link that gives one user a key.
 type Invitation struct {
+	ID        string    `json:"id,omitempty"` // as in the list of keys
 	User      string    `json:"user"`
 	OtherKeys int       `json:"other_keys,omitempty"` // number of keys that the user has already
 	Restored  string    `json:"restored,omitempty"`   // as in Key

@@ -33,6 +33,9 @@ func (c *CacheOff) Cost() string {
 	return fmt.Sprintf("processing prompts again has cost %v", time.Duration(c.Seconds)*time.Second)
 }
 
+// WhatCacheDoes tells a user what to weigh before turning the persistent KV cache on.
+const WhatCacheDoes = "The cache keeps long prompts when a model is unloaded, and stores them unencrypted on the node's disk."
+
 // HowToEnableCache says how to turn on the persistent KV cache of a node whose CacheOff has no Why.
 func (n *Node) HowToEnableCache() string {
 	// On Linux, Ollama usually runs as another user.

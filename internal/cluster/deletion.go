@@ -29,13 +29,18 @@ func (n *Node) Deletion(key string) Deletion {
 }
 
 // DeletedByOwners returns how many replicas their owners have deleted since the model's placement last changed.
-func (v *View) DeletedByOwners(key string, desired Desired) (count int) {
+func (v *View) DeletedByOwners(key string, desired Desired) int {
+	return len(v.leftByOwners(key, desired))
+}
+
+// leftByOwners returns the Left of each Deletion that an owner has made since the model's placement last changed.
+func (v *View) leftByOwners(key string, desired Desired) (left []int) {
 	for _, n := range v.Nodes {
 		if d := n.Deletion(key); d.Kind == ByOwner && d.Version == desired.Version {
-			count++
+			left = append(left, d.Left)
 		}
 	}
-	return count
+	return left
 }
 
 // IsKeptBy reports whether a replica has the desired version, or will get it from the registry. Neither is true of a different model that
@@ -51,12 +56,7 @@ func (v *View) Abandoned(key string, desired Desired) bool {
 		return false
 	}
 
-	var left []int
-	for _, n := range v.Nodes {
-		if d := n.Deletion(key); d.Kind == ByOwner && d.Version == desired.Version {
-			left = append(left, d.Left)
-		}
-	}
+	left := v.leftByOwners(key, desired)
 	if len(left) == 0 {
 		return false
 	}

@@ -108,3 +108,6 @@ func (e *Engine) HasOwn(path string) bool { return e.Has(path) && !e.Emulates(pa
 
 // IsReadyOllama reports whether the engine stores models as Ollama does, and is ready. The engine may be nil.
 func (e *Engine) IsReadyOllama() bool { return e.Can().Stores && e.Condition == EngineReady }
+
+// IsStopped reports whether the engine is down or still starting.
+func (e *Engine) IsStopped() bool { return e.Condition == EngineDown || e.Condition == EngineStarting }

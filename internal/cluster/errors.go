@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -149,10 +150,7 @@ func ErrorFromCode(code, text string) error {
 		}
 	}
 
-	if text == "" {
-		text = "unknown error " + code
-	}
-	return errors.New(text)
+	return errors.New(cmp.Or(text, "unknown error "+code))
 }
 
 // Explained returns an error that wraps err and shows only text.

@@ -95,3 +95,6 @@ type Prediction struct {
 	Likely   time.Time `json:"likely,omitzero"`
 	Latest   time.Time `json:"latest"`
 }
+
+// IsLostContact reports whether the fault is that nodes cannot be reached, whether they are off or cut off.
+func (c FaultClass) IsLostContact() bool { return c == NodeDead || c == Partition }

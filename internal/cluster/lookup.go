@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"regexp"
 	"strings"
 )
@@ -135,9 +136,7 @@ func (v *View) onlyModel(counts func(Target, Model) bool) (name string, several 
 			if name != "" && CanonicalModel(name) != CanonicalModel(m.Name) {
 				return "", true
 			}
-			if name == "" {
-				name = m.Name
-			}
+			name = cmp.Or(name, m.Name)
 		}
 	}
 	return name, false

@@ -43,9 +43,9 @@ type SetRoot struct {
 }
 
 func (r *SetRoot) valid() bool {
-	validRoot := validDigest(r.Root.Hash) && r.Root.Size >= 0
-	validInstead := r.Instead == "" || validDigest(r.Instead)
-	return validDigest(r.Blob) && validRoot && validInstead
+	validRoot := IsDigest(r.Root.Hash) && r.Root.Size >= 0
+	validInstead := r.Instead == "" || IsDigest(r.Instead)
+	return IsDigest(r.Blob) && validRoot && validInstead
 }
 
 func (s *State) setRoot(r *SetRoot) (*State, error) {

@@ -28,6 +28,11 @@ func CanonicalModel(name string) string {
 		return ""
 	}
 
+	return WithTag(name)
+}
+
+// WithTag returns a name as Ollama lists it: with the default tag if it has none.
+func WithTag(name string) string {
 	// A colon before the last slash belongs to a registry's port.
 	lastPart := name[strings.LastIndexByte(name, '/')+1:]
 	if !strings.Contains(lastPart, ":") {
@@ -49,4 +54,12 @@ func CloudModel(name string) bool {
 	canonical := CanonicalModel(name)
 	tag := strings.TrimSpace(canonical[strings.LastIndexByte(canonical, ':')+1:])
 	return canonical != "" && (tag == "cloud" || strings.HasSuffix(tag, "-cloud"))
+}
+
+// RunsOnItsNodeAlone reports whether the model is neither split across nodes nor forwarded to a remote server.
+func (m Model) RunsOnItsNodeAlone() bool { return m.Spread == "" && m.RemoteHost() == "" }
+
+// IsUnchangedFrom reports whether a model has the digest and the modification time of an earlier listing.
+func (m Model) IsUnchangedFrom(earlier Model) bool {
+	return m.Digest == earlier.Digest && m.ModifiedAt.Equal(earlier.ModifiedAt)
 }

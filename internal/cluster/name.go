@@ -1,6 +1,7 @@
 package cluster
 
 import (
+	"cmp"
 	"strconv"
 	"strings"
 )
@@ -27,10 +28,7 @@ func CleanName(text string) string {
 		}
 	}
 
-	if name := strings.TrimRight(b.String(), "._-"); name != "" {
-		return name
-	}
-	return "node"
+	return cmp.Or(strings.TrimRight(b.String(), "._-"), "node")
 }
 
 func validName(name string) bool { return name != "" && CleanName(name) == name }

@@ -45,6 +45,18 @@ func (c Command) setsExpiry() bool {
 	return ofInvitation || (c.ChangeRights != nil && c.ChangeRights.ExpiresAt != nil)
 }
 
+// thinkFormat is the first StateFormat with the setting schedule.think.
+const thinkFormat = 14
+
+// setsThink reports whether a command stores an alias's default for thinking. While the state has a setting that 0.10.0 does not know,
+// that release refuses every change of a setting.
+func (c Command) setsThink() bool {
+	if c.Restore != nil {
+		return slices.ContainsFunc(c.Restore.Settings, Setting.isThink)
+	}
+	return c.Configure != nil && c.Configure.isThink()
+}
+
 // ForPreviousRelease returns a command without the fields that 0.10.0 does not know, if it can do without them. The leader finds the
 // sources of such models after the upgrade: see View.FindSource.
 func (c Command) ForPreviousRelease() Command {

@@ -26,6 +26,17 @@ type Setting struct {
 // Secret reports whether the value must stay out of responses, logs and backups.
 func (s Setting) Secret() bool { return s.Name == "fault.webhook" }
 
+// thinkPrefix, followed by an alias's name, is the setting for that alias's default for thinking.
+const thinkPrefix = "schedule.think."
+
+func (s Setting) isThink() bool { return strings.HasPrefix(s.Name, thinkPrefix) }
+
+// isThinkOf reports whether s is the default for thinking of the alias that another setting defines.
+func (s Setting) isThinkOf(other Setting) bool {
+	alias, isAlias := strings.CutPrefix(other.Name, "schedule.aliases.")
+	return isAlias && s.isThink() && CanonicalModel(s.Name[len(thinkPrefix):]) == CanonicalModel(alias)
+}
+
 // Malformed returns what is malformed about the setting, or "".
 func (s Setting) Malformed() string {
 	text := s.Name + " " + s.Value
@@ -83,10 +94,10 @@ func (all Settings) For(id NodeID) Settings {
 	return all.Without(func(s Setting) bool { return s.Node != "" && s.Node != id })
 }
 
-// After returns the list after a change.
+// After returns the list after a change. Removing an alias also removes its default for thinking.
 func (all Settings) After(c Configure) Settings {
 	if c.Unset {
-		return all.Without(func(s Setting) bool { return s.Name == c.Name && s.Node == c.Node })
+		return all.Without(func(s Setting) bool { return (s.Name == c.Name && s.Node == c.Node) || s.isThinkOf(c.Setting) })
 	}
 	return all.With(c.Setting)
 }

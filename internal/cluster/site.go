@@ -133,9 +133,7 @@ func sameSite(a, b Target) bool {
 }
 
 func sameModels(a, b []Model) bool {
-	return slices.EqualFunc(a, b, func(a, b Model) bool {
-		return a.Name == b.Name && a.Digest == b.Digest && a.ModifiedAt.Equal(b.ModifiedAt)
-	})
+	return slices.EqualFunc(a, b, func(a, b Model) bool { return a.Name == b.Name && a.IsUnchangedFrom(b) })
 }
 
 func isLoopback(ip string) bool {

@@ -163,6 +163,11 @@ func (t Target) Serves() bool {
 	return ownerAllows && engineIsUp
 }
 
+// IsStarting reports whether the engine is starting, on a node that is not offline.
+func (t Target) IsStarting() bool {
+	return t.Node.Condition != Dead && t.Engine != nil && t.Engine.Condition == EngineStarting
+}
+
 // Machine returns the computer of the engine. It is only known for a main engine: another one may run on another box, or have one GPU of
 // several.
 func (t Target) Machine() *Machine {

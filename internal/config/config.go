@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/history"
@@ -42,15 +43,15 @@ type Config struct {
 	// is detected if it is omitted. The cluster sends requests to added engines, but never changes their models.
 	// `fallback: true` makes an entry a fallback provider, which may have daily_tokens, max_wait and timeout.
 	// `ollamamax engine add` adds one without editing this file.
-	Engines     []engine.Other     `yaml:"engines"`
+	Engines     []engine.Other     `yaml:"engines" reload:"live"`
 	Gateway     Gateway            `yaml:"gateway"`
-	Schedule    Schedule           `yaml:"schedule"`
-	Context     window.Config      `yaml:"context"`
+	Schedule    Schedule           `yaml:"schedule" reload:"live"`
+	Context     window.Config      `yaml:"context" reload:"live"`
 	PromptCache promptcache.Config `yaml:"prompt_cache"`
-	Sleep       wake.Config        `yaml:"sleep"`
+	Sleep       wake.Config        `yaml:"sleep" reload:"live"`
 	Models      models.Config      `yaml:"models"`
 	Access      Access             `yaml:"access"`
-	Fault       Fault              `yaml:"fault"`
+	Fault       Fault              `yaml:"fault" reload:"live"`
 	History     history.Config     `yaml:"history"`
 	Telemetry   telemetry.Config   `yaml:"telemetry"`
 
@@ -70,16 +71,16 @@ type Node struct {
 	// DataDir is the folder for all data that must survive a restart. Default: ~/.ollamamax.
 	DataDir string `yaml:"data_dir"`
 	// Labels describe the node, such as {zone: cellar}, and can be used to place models. Default none.
-	Labels map[string]string `yaml:"labels"`
+	Labels map[string]string `yaml:"labels" reload:"live"`
 	// AlwaysOn is true for a machine that stays on, and false for one that comes and goes, such as a PC that is off at night.
 	// Default auto: a battery, sleep.wake or repeated absences mean false. If another node has true, a new node also counts as
 	// false until it has run for two weeks.
-	AlwaysOn string `yaml:"always_on"`
+	AlwaysOn string `yaml:"always_on" reload:"live"`
 	// StopDelay is how long a node that is told to stop goes on serving while /readyz fails, so that a load balancer can take it out.
 	// At most 5m. Default 0s.
-	StopDelay time.Duration `yaml:"stop_delay"`
+	StopDelay time.Duration `yaml:"stop_delay" reload:"live"`
 	// StopGrace is how long a stopping node then waits for running responses, from 1s to 1h. Default 2m.
-	StopGrace time.Duration `yaml:"stop_grace"`
+	StopGrace time.Duration `yaml:"stop_grace" reload:"live"`
 	// RunDir is the folder where a service leaves its address and a secret for the user who installed it. It is "" if a user runs the node.
 	RunDir string `yaml:"-"`
 	// PerUser says that the service is installed for one user of Windows.
@@ -109,7 +110,7 @@ type API struct {
 	// TLS turns on HTTPS. Default: plain HTTP.
 	TLS access.TLS `yaml:"tls"`
 	// CORS controls which web origins may call the API from a browser.
-	CORS access.Config `yaml:"cors"`
+	CORS access.Config `yaml:"cors" reload:"live"`
 	// MaxConnections is the maximum number of open client connections. Default 16384.
 	MaxConnections int `yaml:"max_connections"`
 	// OllamaListen is the address that a service has taken over from Ollama, or "".
@@ -147,12 +148,15 @@ type Cluster struct {
 type Gateway struct {
 	gateway.Config `yaml:",inline"`
 	// Queue limits the requests that are waiting for a free slot.
-	Queue schedule.Queue `yaml:"queue"`
+	Queue schedule.Queue `yaml:"queue" reload:"live"`
 }
 
 // Schedule says which node serves a request.
 type Schedule struct {
 	schedule.Config `yaml:",inline"`
+	// Think has a default for thinking for each alias: false, true, low, medium or high. A client's own value wins, and a model
+	// that cannot think gets none.
+	Think map[string]dialect.Think `yaml:"think"`
 	// Availability controls when the cluster may use this node's engine.
 	Availability availability.Config `yaml:"availability"`
 }
@@ -177,7 +181,7 @@ type Access struct {
 	Mode string `yaml:"mode"`
 	// Limits are rate limits and quotas that apply to everyone. For the limits of one API key, see
 	// `ollamamax key create --help`.
-	Limits ledger.Config `yaml:"limits"`
+	Limits ledger.Config `yaml:"limits" reload:"live"`
 }
 
 // The values of fault.healing.

@@ -113,3 +113,19 @@ func TestTheTimesOfAStopHaveLimits(t *testing.T) {
 		}
 	}
 }
+
+func TestASettingIsReloadableIfItOrItsSectionIsTagged(t *testing.T) {
+	for path, want := range map[string]bool{
+		"prompt_cache.checkpoints": true,
+		"schedule.aliases.fast":    true,
+		"gateway.timeouts.read":    true,
+		"gateway.timeouts.header":  false,
+		"gateway.timeouts":         false,
+		"api.listen.port":          false,
+		"unknown":                  false,
+	} {
+		if got := IsReloadable(path); got != want {
+			t.Errorf("got %v for %s, want %v", got, path, want)
+		}
+	}
+}

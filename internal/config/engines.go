@@ -14,6 +14,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/lib/input"
+	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
 // readEngines reads the list of engines beside the main one.
@@ -92,7 +93,7 @@ func (r *reader) readAPIPath(node ast.Node, other *engine.Other) {
 	base := strings.TrimSuffix(engine.TidyURL(other.URL), "/api")
 	kind := cluster.EngineKind(strings.ToLower(string(other.Kind)))
 	hasOllamaRoutes := kind != "" && engine.Config{Kind: kind}.Can().AnyRoute
-	hasOllamaPort := strings.HasSuffix(base, ":11434")
+	hasOllamaPort := strings.HasSuffix(base, ":"+netx.OllamaPort)
 	if hasOllamaPort || (hasOllamaRoutes && !strings.HasPrefix(base, "https:")) {
 		other.URL = base
 		return

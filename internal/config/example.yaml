@@ -324,6 +324,7 @@ schedule:
   affinity: true
 
   # background_work turns on speed probes and background loads, which measure idle nodes and let a faster one take over.
+  # It also lets an idle engine process an agent's history before a follow-up.
   # With false, the node neither sends nor accepts them. Default true.
   background_work: true
 
@@ -333,6 +334,10 @@ schedule:
 
   # aliases are additional names for models. Each maps to a list of models, of which the first available one is used.
   aliases: {}
+
+  # think has a default for thinking for each alias: false, true, low, medium or high. A client's own value wins, and a model
+  # that cannot think gets none.
+  think: {}
 
   # availability controls when the cluster may use this node's engine.
   availability:
@@ -390,8 +395,8 @@ prompt_cache:
   standby: false
 
   # checkpoints lets hybrid and sliding-window models, such as Qwen3.5 and Gemma 4, reuse a system prompt that several
-  # requests share. The node sends that part to Ollama once as a request of its own. This needs no files, and does not
-  # depend on `enabled`. Default true.
+  # requests share. The node sends that part to Ollama once as a request of its own. It also has an agent's history processed
+  # before a follow-up. This needs no files, and does not depend on `enabled`. Default true. Takes effect at once.
   checkpoints: true
 
 # Takes effect at once.

@@ -94,6 +94,7 @@ func TestWhatIsUnclearOrCannotWorkIsRefusedWithItsCause(t *testing.T) {
 		"node:\n  name: a\napi:\n\tlisten: :1\n":                            "c.yaml:4:1: this line is indented with a tab",
 		"api:\n  tls:\n\tself_signed: true\n":                               "c.yaml:3:1: this line is indented with a tab",
 		"node: {}\na\x00p\x00i\x00":                                         "UTF-16",
+		"a\x00p\x00i\x00:\x00":                                              "UTF-16 without a byte order mark",
 		"node: {}\nnode: {}\n":                                              "write each section and each setting once",
 		"node.name: a\nnode: {name: b}\n":                                   "also set at c.yaml:1:1",
 		"node:\n  name:tower\n":                                             "a space after the colon",

@@ -4,6 +4,7 @@ import (
 	"reflect"
 	"slices"
 	"strings"
+	"sync"
 )
 
 // Sources says where each setting that is not a default comes from: a place such as "config.yaml:3:5", or a flag such as "--listen". Its
@@ -63,28 +64,50 @@ func equal(a, b reflect.Value) bool {
 	return reflect.DeepEqual(a.Interface(), b.Interface())
 }
 
-// live has the settings and sections that take effect at once. All others need a restart.
-var live = []string{
-	"node.labels", "node.always_on", "node.stop_delay", "node.stop_grace", "api.cors", "engine.lend", "engine.memory", "engines",
-	"gateway.max_body_bytes", "gateway.resume", "gateway.stall", "gateway.queue", "schedule", "context", "sleep",
-	"models.replicas", "models.repair_after", "models.manual", "models.share", "models.pull", "models.preload",
-	"models.disk_reserve_bytes", "models.check_rate", "models.check_every", "models.download_bandwidth",
-	"prompt_cache.size", "prompt_cache.age", "prompt_cache.daily_writes", "prompt_cache.standby",
-	"access.limits", "fault", "telemetry.log_level", "gateway.timeouts.read", "gateway.timeouts.write",
-}
-
-// IsReloadable reports whether a changed setting takes effect at once.
+// IsReloadable reports whether a changed setting takes effect at once. Its field or its section then has the tag `reload:"live"`.
+// All other settings need a restart.
 func IsReloadable(path string) bool {
-	return slices.ContainsFunc(live, func(l string) bool { return path == l || strings.HasPrefix(path, l+".") })
+	section := reflect.TypeFor[Config]()
+	for name := range strings.SplitSeq(path, ".") {
+		field, exists := fieldsOf(section)[name]
+		if !exists {
+			return false
+		}
+		if field.Tag.Get("reload") == "live" {
+			return true
+		}
+		section = field.Type
+	}
+	return false
 }
 
-// settingsOf returns the fields of a section, by their names in the file.
+// knownFields has the results of fieldsOf, by type. Checking a configuration looks up hundreds of settings.
+var knownFields sync.Map
+
+// fieldsOf returns the fields of a section, by their names in the file. A type that is no section has none.
+func fieldsOf(section reflect.Type) map[string]reflect.StructField {
+	if section.Kind() != reflect.Struct {
+		return nil
+	}
+	if all, isKnown := knownFields.Load(section); isKnown {
+		return all.(map[string]reflect.StructField)
+	}
+
+	all := map[string]reflect.StructField{}
+	for _, f := range reflect.VisibleFields(section) {
+		if name, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); !f.Anonymous && name != "-" {
+			all[name] = f
+		}
+	}
+	knownFields.Store(section, all)
+	return all
+}
+
+// settingsOf returns the values of a section, by their names in the file.
 func settingsOf(section reflect.Value) map[string]reflect.Value {
 	all := map[string]reflect.Value{}
-	for _, f := range reflect.VisibleFields(section.Type()) {
-		if name, _, _ := strings.Cut(f.Tag.Get("yaml"), ","); !f.Anonymous && name != "-" {
-			all[name] = section.FieldByIndex(f.Index)
-		}
+	for name, f := range fieldsOf(section.Type()) {
+		all[name] = section.FieldByIndex(f.Index)
 	}
 	return all
 }

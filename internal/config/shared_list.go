@@ -16,7 +16,7 @@ import (
 var (
 	// sharedAlike should have the same value on all nodes.
 	sharedAlike = []string{
-		"schedule.aliases", "schedule.policy", "schedule.affinity", "schedule.weights",
+		"schedule.aliases", "schedule.think", "schedule.policy", "schedule.affinity", "schedule.weights",
 		"access.limits", "models.replicas", "models.repair_after", "models.download_bandwidth", "fault",
 	}
 	// sharedDefaults are set for all nodes, but may well differ on some.
@@ -40,7 +40,7 @@ type Shared struct {
 // SameEntry reports whether two names mean the same entry of the map.
 func (s Shared) SameEntry(a, b string) bool {
 	switch s.Path {
-	case "schedule.aliases", "context.models":
+	case "schedule.aliases", "schedule.think", "context.models":
 		return cluster.CanonicalModel(a) == cluster.CanonicalModel(b)
 	case "schedule.weights":
 		return strings.EqualFold(a, b)

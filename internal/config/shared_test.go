@@ -40,7 +40,11 @@ func TestSharedSettingsAreLiveAndDescribed(t *testing.T) {
 		if info.IsMap {
 			s.Name, s.Value = s.Name+".x", "8192"
 		}
-		if err := CheckShared(cluster.Settings{s}); err != nil || !IsReloadable(info.Path) || info.Description == "" {
+		all := cluster.Settings{s}
+		if info.Path == "schedule.think" {
+			all = cluster.Settings{{Name: "schedule.aliases.x", Value: "m"}, {Name: s.Name, Value: "low"}}
+		}
+		if err := CheckShared(all); err != nil || !IsReloadable(info.Path) || info.Description == "" {
 			t.Errorf("%+v: %v", info, err)
 		}
 	}

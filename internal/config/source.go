@@ -74,13 +74,7 @@ func (s Source) Watch(ctx context.Context, log *slog.Logger, check func(), reloa
 	// applied starts empty, so the file is reloaded once at the beginning. It may have changed since the node read it.
 	var applied, previous []byte
 	wasReadable := true
-	for poll := 1; ; poll++ {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-
+	for poll := 1; ticker.Wait(ctx); poll++ {
 		current, err := s.text()
 		if errors.Is(err, errPiped) {
 			return

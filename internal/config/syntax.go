@@ -18,7 +18,7 @@ import (
 func parseYAML(file string, data []byte) (documents []ast.Node, err error) {
 	text := string(data)
 	if strings.Contains(text, "\x00") {
-		return nil, fmt.Errorf("%s is not a text file, or mixes UTF-8 and UTF-16: save it as UTF-8", file)
+		return nil, fmt.Errorf("%s is not text, or has UTF-16 without a byte order mark: save it as UTF-8", file)
 	}
 	if countMarks(text) > maxMarks {
 		return nil, fmt.Errorf("%s has more than %d lines and punctuation marks: is it the right file?", file, maxMarks)

@@ -5,27 +5,25 @@ import (
 	"slices"
 	"strings"
 
-	"github.com/ollamamax/ollamamax/internal/portkeeper"
+	"github.com/ollamamax/ollamamax/internal/netx"
 )
-
-const ollamaPort = "11434"
 
 // TakePortAddress returns the HOST:PORT that a value of api.take_port stands for, or "" if it turns the takeover off.
 func TakePortAddress(text string) string {
 	switch strings.ToLower(strings.TrimSpace(text)) {
 	case "true", "on", "yes":
-		return portkeeper.Usual
+		return netx.UsualOllama
 	case "", "false", "off", "no":
 		return ""
 	}
-	return ListenAddress(text, ollamaPort)
+	return ListenAddress(text, netx.OllamaPort)
 }
 
 // IsTakePortAddress reports whether a result of TakePortAddress is an address on which a node can replace Ollama.
 func IsTakePortAddress(address string) bool {
 	host, port, _ := net.SplitHostPort(address)
 	isIP := host == "" || host == "localhost" || net.ParseIP(host) != nil
-	return isIP && port == ollamaPort
+	return isIP && port == netx.OllamaPort
 }
 
 func (c Config) validateTakePort(f *findings) {
@@ -36,17 +34,17 @@ func (c Config) validateTakePort(f *findings) {
 		"api.take_port is %q: use true, false, or an IP address such as 0.0.0.0; the port is always 11434", c.API.TakePort)
 
 	_, apiPort, _ := net.SplitHostPort(c.API.Listen)
-	f.addIf(apiPort == ollamaPort || apiPort == "11433",
+	f.addIf(apiPort == netx.OllamaPort || apiPort == netx.MovedOllamaPort,
 		"api.take_port needs port %s, which api.listen has: move the API with --listen 127.0.0.1:11435", apiPort)
 	f.addIf(!c.usesLocalOllama(),
 		"api.take_port needs this machine's Ollama, but this node has another engine: add --engine ollama --engine-url http://%s",
-		portkeeper.Moved)
+		netx.MovedOllama)
 }
 
 // usesLocalOllama reports whether the main engine is the user's own Ollama on this machine, before or after its move.
 func (c Config) usesLocalOllama() bool {
 	url := strings.Replace(strings.TrimSuffix(c.Engine.URL, "/"), "localhost", "127.0.0.1", 1)
-	isLocal := slices.Contains([]string{"", "http://" + portkeeper.Usual, "http://" + portkeeper.Moved}, url)
+	isLocal := slices.Contains([]string{"", "http://" + netx.UsualOllama, "http://" + netx.MovedOllama}, url)
 	return isLocal && c.Engine.Command == "" && c.Engine.Can().Stores
 }
 
@@ -56,6 +54,6 @@ func (c *Config) ApplyTakePort() {
 		return
 	}
 	c.API.OllamaListen = c.API.TakePort
-	c.Engine.URL = "http://" + portkeeper.Moved
+	c.Engine.URL = "http://" + netx.MovedOllama
 	c.Sources["engine.url"] = "--take-port"
 }

@@ -2,6 +2,7 @@ package connect
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -92,10 +93,7 @@ func (c *Connection) explainRefusal(ctx context.Context, url string, resp *http.
 
 	// A read error is ignored, because the status is what counts. Where the message stands depends on the API format.
 	body, _ := io.ReadAll(io.LimitReader(resp.Body, maxRefusal))
-	message := gjson.GetBytes(body, "error.message").Raw
-	if message == "" {
-		message = gjson.GetBytes(body, "error").Raw
-	}
+	message := cmp.Or(gjson.GetBytes(body, "error.message").Raw, gjson.GetBytes(body, "error").Raw)
 	if message != "" {
 		// A string always marshals.
 		explained, _ := json.Marshal(refusal.Error())

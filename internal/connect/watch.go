@@ -46,7 +46,7 @@ func (c *Connection) abandonUnlessAlive(ctx context.Context, url string) {
 }
 
 // isAlive reports whether a node responds to a probe, or sends anything else meanwhile. A node that has closed its port counts as alive,
-// because it finishes its requests before it stops.
+// because it finishes its requests before it stops. On Windows, whose firewall hides a closed port, a stopping node keeps responding instead.
 func (c *Connection) isAlive(ctx context.Context, url string) bool {
 	if err := c.probe(ctx, url, probeTimeout).err; err == nil || socket.Refused(err) {
 		c.eachCall(url, (*call).markHeard)

@@ -3,6 +3,7 @@ package consensus
 import (
 	"context"
 	"fmt"
+	"maps"
 	"time"
 
 	"github.com/hashicorp/raft"
@@ -105,11 +106,10 @@ func (c *Consensus) situation(seen map[cluster.NodeID]reachability, now time.Tim
 		p.conditions[id] = c.judge(reach, follower, votes, now)
 	}
 
-	for id := range seen {
-		if _, inRaft := p.conditions[id]; !inRaft {
-			delete(seen, id)
-		}
-	}
+	maps.DeleteFunc(seen, func(id cluster.NodeID, _ reachability) bool {
+		_, inRaft := p.conditions[id]
+		return !inRaft
+	})
 
 	p.finishing = c.finishing.Load()
 	c.limitIntermittent(&p, seen, now)

@@ -60,6 +60,18 @@ func (c *Control) aliasNamed(name string) string {
 	return ""
 }
 
+// aliasesByModel returns the sorted names of the aliases that list each model, by the model's canonical name.
+func aliasesByModel(aliases map[string][]string) map[string][]string {
+	byModel := map[string][]string{}
+	for _, alias := range slices.Sorted(maps.Keys(aliases)) {
+		for _, model := range aliases[alias] {
+			name := cluster.CanonicalModel(cluster.WithoutLocal(model))
+			byModel[name] = slices.Compact(append(byModel[name], alias))
+		}
+	}
+	return byModel
+}
+
 // isAliasText explains why a route about models does not find a name.
 const isAliasText = " is an alias, not a model"
 

@@ -68,7 +68,8 @@ func newTestAPI(t *testing.T) *testAPI {
 	h := &testAPI{mux: http.NewServeMux(), state: state, pull: func(context.Context, func([]byte) error) error { return nil }}
 	h.view = cluster.NewView("id-alpha", noon, []*cluster.Node{
 		{
-			ID: "id-alpha", Name: "alpha", Condition: cluster.Alive,
+			ID: "id-alpha", Name: "alpha", Condition: cluster.Alive, State: cluster.Active,
+			Engine: &cluster.Engine{Condition: cluster.EngineReady},
 			Models: []cluster.Model{
 				{Name: "m", Digest: digest, Size: 5},
 				{Name: "old", Digest: digest, Placed: true},
@@ -150,17 +151,17 @@ func TestModelsListsDesiredAndExistingReplicas(t *testing.T) {
 	var got api.Models
 	h.ask(t, "GET", "/api/v1/models", "", &got)
 	m := api.Model{
-		Name: "m:latest", Conflict: true,
+		Name: "m:latest", Conflict: true, Available: true,
 		Desired: &api.Desired{Digest: digest, Replicas: 2, Nodes: []string{"alpha", "beta", "id-gone"}, Labels: map[string]string{"gpu": "yes"}, Pin: true, Version: 7},
 		Replicas: []api.Replica{
 			{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: digest, Size: 5, Loaded: true},
-			{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Digest: other, Size: 6},
+			{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Outage: cluster.OutageOffline, Digest: other, Size: 6},
 		},
 	}
 	want := api.Models{Models: []api.Model{
 		m,
-		{Name: "remade:latest", Replicas: []api.Replica{{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: other, Damaged: true}}},
-		{Name: "stray:latest", Replicas: []api.Replica{{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Digest: digest}}},
+		{Name: "remade:latest", Available: true, Replicas: []api.Replica{{Node: "alpha", AddedByUser: true, Condition: cluster.Alive, Digest: other, Damaged: true}}},
+		{Name: "stray:latest", Replicas: []api.Replica{{Node: "beta", AddedByUser: true, Condition: cluster.Dead, Outage: cluster.OutageOffline, Digest: digest}}},
 		{Name: "user/new:q4", Desired: &api.Desired{Digest: other, Replicas: cluster.EveryNode, Nodes: []string{}, Labels: map[string]string{}, Preload: true, Version: 8}, Replicas: []api.Replica{}},
 	}}
 	if diff := cmp.Diff(want, got); diff != "" {

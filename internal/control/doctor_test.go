@@ -37,6 +37,7 @@ func newDoctorAPI() *doctorAPI {
 	New(Deps{
 		Room:     plain{},
 		Failover: plain{},
+		Aliases:  noAliases,
 		Gatherer: prometheus.NewRegistry(),
 		Engines:  noAddedEngines{},
 		Now:      func() time.Time { return c.now },

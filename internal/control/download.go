@@ -111,16 +111,19 @@ func (c *Control) beginDownload(w http.ResponseWriter, r *http.Request, name str
 }
 
 func (c *Control) cancelDownload(r *http.Request) (int, any, error) {
-	name, err := modelOf(r)
+	name, err := c.modelToCancel(r)
 	if err != nil {
 		return 0, nil, err
 	}
-
-	// If the name is an alias, the download runs under the name of its model.
-	if model, err := c.resolvePull(r); err == nil && model != "" {
-		name = model
-	}
 	return http.StatusNoContent, nil, c.deps.CancelPull(r.Context(), name)
+}
+
+// modelToCancel is like modelOf, but returns the model behind an alias, because downloads and copies run under that name.
+func (c *Control) modelToCancel(r *http.Request) (string, error) {
+	if model, err := c.resolvePull(r); err == nil && model != "" {
+		return model, nil
+	}
+	return modelOf(r)
 }
 
 // endStream ends a stream. An error becomes its last record, or the whole response if the stream has no records yet.

@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/http"
@@ -53,10 +54,7 @@ func explain(err error) (int, *api.Error) {
 	if hinted, ok := errors.AsType[withHint](err); ok {
 		hint = hinted.hint
 	}
-	if code == "" {
-		code = api.CodeInternal
-	}
-	return status, &api.Error{Code: code, Message: err.Error(), Hint: hint}
+	return status, &api.Error{Code: cmp.Or(code, api.CodeInternal), Message: err.Error(), Hint: hint}
 }
 
 // classifyError returns the HTTP status, the API's error code and the usual hint for an error. The code and the hint may be empty.

@@ -125,7 +125,8 @@ func (t *topic) refresh(ctx context.Context, done chan struct{}) {
 // valueFor returns the part of the topic's value that a caller may see, or nil if there is none.
 func (t *topic) valueFor(ctx context.Context, who cluster.Caller) []byte {
 	data := t.value(ctx)
-	if data == nil || !who.Restricted() {
+	seesAll := !who.Restricted() && !who.NoFallback
+	if data == nil || seesAll {
 		return data
 	}
 

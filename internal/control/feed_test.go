@@ -22,7 +22,7 @@ func TestAPageGetsAllAndThenOnlyWhatHasChanged(t *testing.T) {
 	var asked atomic.Int64
 	view := cluster.NewView("a", time.Now(), []*cluster.Node{{ID: "a", Name: "a", Condition: cluster.Alive}})
 	f := newFeed(Deps{
-		Room: plain{}, PeerFaults: noPeerFaults,
+		Room: plain{}, Aliases: noAliases, PeerFaults: noPeerFaults,
 		View: func() *cluster.View { return view }, State: cluster.NewState, Strangers: func() []api.Stranger { return nil }, Predictions: func() api.Predictions { return api.Predictions{} },
 		Requests: func(context.Context, bool, bool) ([]api.Request, []string) {
 			return []api.Request{{ID: "r", Pieces: asked.Add(1)}}, nil

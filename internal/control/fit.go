@@ -33,7 +33,7 @@ func (c *Control) fit(r *http.Request) (int, any, error) {
 	return http.StatusOK, fit, err
 }
 
-// listModels returns the cluster's models, and marks those that should get another replica.
+// listModels returns the cluster's models with their aliases, and marks those that should get another replica.
 func listModels(deps Deps) []api.Model {
 	list := collectModels(deps.View(), deps.State())
 
@@ -43,7 +43,9 @@ func listModels(deps Deps) []api.Model {
 	}
 
 	suggested := deps.Room.SuggestedNodes()
+	aliases := aliasesByModel(deps.Aliases())
 	for i, m := range list {
+		list[i].Aliases = aliases[m.Name]
 		list[i].SuggestedNodes = suggested[m.Name]
 		// The replicas are counted again, because the View may have changed between the two calls.
 		list[i].OnlyCopy = only[m.Name] && len(m.Replicas) == 1

@@ -51,18 +51,13 @@ func (c *Control) cancelTransfer(r *http.Request) (int, any, error) {
 }
 
 func (c *Control) cancelCopies(r *http.Request) (int, any, error) {
-	name, err := modelOf(r)
+	name, err := c.modelToCancel(r)
 	if err != nil {
 		return 0, nil, err
 	}
 	var request api.Cancel
 	if err := decode(r, &request); err != nil {
 		return 0, nil, err
-	}
-
-	// If the name is an alias, the copies run under the name of its model.
-	if model, err := c.resolvePull(r); err == nil && model != "" {
-		name = model
 	}
 
 	var only cluster.Member

@@ -7,8 +7,8 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/engine"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 	"github.com/ollamamax/ollamamax/internal/member"
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
@@ -32,6 +32,8 @@ const (
 	Speeds    = "speeds.json"          // how fast each engine was
 	Spool     = "spool"                // the records of the models, and the files in transit
 
+	Uninstalling = "uninstalling" // `ollamamax uninstall` has begun to remove this node
+
 	bootFile = "boot"
 )
 
@@ -52,6 +54,7 @@ func never(string) bool  { return false }
 // unfinished copy or deletion still has the identity that shows whose it is.
 var entries = []entry{
 	// name, moves, deletable
+	{Uninstalling, never, always},
 	{member.IdentityFile, always, always},
 	{member.RaftFolder, always, always},
 	{member.RaftFolder + "-old", always, always},

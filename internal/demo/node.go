@@ -20,6 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 	"github.com/ollamamax/ollamamax/internal/member"
 )
@@ -256,9 +257,6 @@ func (n *demoNode) waitForEngine(ctx context.Context) error {
 func (n *demoNode) wait(ctx context.Context, ok func(api.Health) bool) error {
 	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
-	tick := time.NewTicker(healthPollInterval)
-	defer tick.Stop()
-
 	for {
 		r, err := http.NewRequestWithContext(ctx, http.MethodGet, n.url()+"/api/v1/health", nil)
 		if err != nil {
@@ -273,10 +271,8 @@ func (n *demoNode) wait(ctx context.Context, ok func(api.Health) bool) error {
 			}
 		}
 
-		select {
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, healthPollInterval) {
 			return fmt.Errorf("wait for %s at %s: %w", n.name, n.url(), context.Cause(ctx))
-		case <-tick.C:
 		}
 	}
 }

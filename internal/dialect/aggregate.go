@@ -95,12 +95,7 @@ type rawMember struct {
 }
 
 func (l memberList) find(key string) int {
-	for i := range l {
-		if l[i].key == key {
-			return i
-		}
-	}
-	return -1
+	return slices.IndexFunc(l, func(m rawMember) bool { return m.key == key })
 }
 
 func (l memberList) has(key string) bool { return l.find(key) >= 0 }

@@ -28,8 +28,7 @@ type chunkCodec struct {
 func (t *chunkCodec) follow(data []byte) (ev Event) {
 	var choices, model, fingerprint, usage, timings, kind []byte
 	known := false
-	m := object{data: data}
-	for key, v := range m.members {
+	for key, v := range validMembers(data) {
 		switch string(key) {
 		case "choices":
 			choices = v
@@ -60,7 +59,7 @@ func (t *chunkCodec) follow(data []byte) (ev Event) {
 		ev.Failed = true
 		ev.Message = errorMessage(data)
 	}
-	if m.invalid || !known {
+	if !known {
 		return Event{Garbage: true}
 	}
 	if ev.Failed {

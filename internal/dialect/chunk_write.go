@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"bytes"
+	"cmp"
 	"fmt"
 	"strconv"
 	"time"
@@ -108,10 +109,7 @@ func (t *chunkCodec) appendText(b []byte, ev Event) []byte {
 
 	logprobs := ev.Logprobs
 	if len(ev.Thinking) > 0 {
-		key := string(t.thinkingKey)
-		if key == "" {
-			key = "reasoning"
-		}
+		key := cmp.Or(string(t.thinkingKey), "reasoning")
 
 		// Ollama, which uses the key "reasoning", sends an empty content beside its thinking.
 		delta := newDelta()
@@ -170,10 +168,7 @@ func (t *chunkCodec) appendEnd(b []byte, end End) []byte {
 
 	lacksUsage := end.hasCounts() && !t.usageSent
 	if !t.finished {
-		reason := end.Reason
-		if reason == "" {
-			reason = "stop"
-		}
+		reason := cmp.Or(end.Reason, "stop")
 		if reason == "stop" && t.calledTool {
 			reason = "tool_calls"
 		}

@@ -95,11 +95,19 @@ func valid(t *testing.T, f Form, out []byte) {
 
 // FuzzScan holds the scanner against encoding/json.
 func FuzzScan(f *testing.F) {
-	for _, s := range []string{`{}`, `{"a":[1,-0.5e+3,"\u00e9\n",{"b":null}],"c":true}`, `{"a":01}`, `{"a":"` + "\x01" + `"}`, `{"a":1,}`, ` { "a" : [ ] } `, `{"a"}`, `[ 1 ,{"a":[]}, "]" ]`} {
+	for _, s := range []string{`{}`, `{"a":[1,-0.5e+3,"\u00e9\n",{"b":null}],"c":true}`, `{"a":01}`, `{"a":"` + "\x01" + `"}`, `{"a":1,}`, ` { "a" : [ ] } `, `{"a"}`, `{"a":1,"b":[1 2],"c":"`, `[ 1 ,{"a":[]}, "]" ]`} {
 		f.Add([]byte(s))
 	}
 	f.Fuzz(func(t *testing.T, data []byte) {
-		if false {
+		for key := range validMembers(data) {
+			if !json.Valid(data) {
+				t.Fatalf("got the member %q of an invalid record, want none", key)
+			}
+		}
+		for _, value := range members(data) {
+			if !json.Valid(value) {
+				t.Fatalf("got the invalid value %q, want only valid ones", value)
+			}
 		}
 		if json.Valid(data) {
 			var object map[string]json.RawMessage

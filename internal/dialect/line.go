@@ -19,8 +19,7 @@ type lineCodec struct {
 func (t *lineCodec) follow(rec []byte) (ev Event) {
 	var message, calls []byte
 	known := false
-	m := object{data: rec}
-	for key, v := range m.members {
+	for key, v := range validMembers(rec) {
 		switch string(key) {
 		case "response":
 			ev.Text = escapedText(v)
@@ -47,7 +46,7 @@ func (t *lineCodec) follow(rec []byte) (ev Event) {
 			readUsageMember(&ev, key, v)
 		}
 	}
-	if m.invalid || !known {
+	if !known {
 		return Event{Garbage: true}
 	}
 

@@ -57,8 +57,7 @@ type messageEvent struct {
 }
 
 func parseMessages(data []byte) (e messageEvent, ok bool) {
-	m := object{data: data}
-	for key, v := range m.members {
+	for key, v := range validMembers(data) {
 		switch string(key) {
 		case "type":
 			e.kind = escapedText(v)
@@ -78,7 +77,7 @@ func parseMessages(data []byte) (e messageEvent, ok bool) {
 			e.index = intValue(v)
 		}
 	}
-	return e, !m.invalid && (e.kind != nil || e.fault != nil)
+	return e, e.kind != nil || e.fault != nil
 }
 
 func (t *messagesCodec) follow(data []byte) (ev Event) {

@@ -189,7 +189,7 @@ func (r *Request) readForEngines(name string, value rawjson.Value) {
 		r.set(FollowUp, r.Route == ResponsesRoute)
 	case "tools":
 		common = !hasSearchTool(value)
-		r.set(WebSearch, !common && containsElement(value, isWebSearch))
+		r.set(WebSearch, !common && ContainsElement(value, isWebSearch))
 	case "n":
 		common = TokenCount(value) <= 1
 	case "parallel_tool_calls":
@@ -215,7 +215,8 @@ func hasSearchTool(tools rawjson.Value) bool {
 	return false
 }
 
-func containsElement(list rawjson.Value, wanted func(rawjson.Value) bool) bool {
+// ContainsElement is like slices.ContainsFunc for a JSON array.
+func ContainsElement(list rawjson.Value, wanted func(rawjson.Value) bool) bool {
 	for element := range list.Elements {
 		if wanted(element) {
 			return true

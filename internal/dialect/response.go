@@ -182,3 +182,9 @@ func setHeader(resp *http.Response, status int, contentType string) {
 	resp.Header.Set("Content-Type", contentType)
 	resp.Header.Del("Content-Encoding")
 }
+
+// HasStreamType reports whether a response is a stream of records.
+func HasStreamType(h http.Header) bool {
+	kind := h.Get("Content-Type")
+	return strings.HasPrefix(kind, "text/event-stream") || strings.HasPrefix(kind, "application/x-ndjson")
+}

@@ -61,15 +61,14 @@ const (
 
 // responseEvent is one event of OpenAI's Responses API, with raw values.
 type responseEvent struct {
-	kind, itemID, item, delta, text, response, fault, message []byte
-	sequence, index                                           int
-	numbered, indexed                                         bool
-	logprobs, timings                                         []byte
+	kind, itemID, item, delta, response, fault, message []byte
+	sequence, index                                     int
+	numbered, indexed                                   bool
+	logprobs, timings                                   []byte
 }
 
 func parseResponses(data []byte) (e responseEvent, ok bool) {
-	m := object{data: data}
-	for key, v := range m.members {
+	for key, v := range validMembers(data) {
 		switch string(key) {
 		case "type":
 			e.kind = escapedText(v)
@@ -85,8 +84,6 @@ func parseResponses(data []byte) (e responseEvent, ok bool) {
 			e.item = v
 		case "delta":
 			e.delta = v
-		case "text":
-			e.text = v
 		case "response":
 			e.response = v
 		case "error":
@@ -99,7 +96,7 @@ func parseResponses(data []byte) (e responseEvent, ok bool) {
 			e.timings = v
 		}
 	}
-	return e, !m.invalid && (e.kind != nil || e.fault != nil)
+	return e, e.kind != nil || e.fault != nil
 }
 
 // milestone returns which of the itemEvents this event is, or 0 if it is none of them.

@@ -3,30 +3,27 @@ package dialect
 import (
 	"iter"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
-// object is a JSON object whose validity is not known yet. Its members are read and checked in one pass, without allocating.
-// gjson would take a second pass for that, and a third more time.
-type object struct {
-	data    []byte
-	invalid bool // data is not a JSON object; known after a whole loop over the members
-}
-
-// members yields each member's key, without its quotes but still escaped, and its raw value.
-func (o *object) members(yield func(key, value []byte) bool) {
-	end := -1
-	if i := skipSpace(o.data, 0); i < len(o.data) && o.data[i] == '{' {
-		end = rawjson.Walk(o.data, i, maxNesting, yield)
+// validMembers yields the members of a record, or none unless the whole record is one valid JSON object.
+func validMembers(data []byte) iter.Seq2[rawjson.Escaped, rawjson.Value] {
+	return func(yield func(rawjson.Escaped, rawjson.Value) bool) {
+		if gjson.ValidBytes(data) {
+			unchecked(data).Members(yield)
+		}
 	}
-	o.invalid = end < 0 || skipSpace(o.data, end) != len(o.data)
 }
 
-// members yields the members of an object that is known to be valid.
+// members yields each member's key, without its quotes but still escaped, and its raw value. It stops at the first invalid value, so the
+// beginning of a truncated body can be read.
 func members(data []byte) iter.Seq2[[]byte, []byte] {
 	return func(yield func(key, value []byte) bool) {
-		o := object{data: data}
-		o.members(yield)
+		unchecked(data).Members(func(key rawjson.Escaped, value rawjson.Value) bool {
+			return gjson.ValidBytes(value) && yield(key, value)
+		})
 	}
 }
 
@@ -43,17 +40,15 @@ func member(object []byte, name string) (value []byte) {
 // elements yields the raw elements of a valid array.
 func elements(array []byte) iter.Seq[[]byte] {
 	return func(yield func(value []byte) bool) {
-		if i := skipSpace(array, 0); i < len(array) && array[i] == '[' {
-			rawjson.Walk(array, i, maxNesting, func(_, value []byte) bool { return yield(value) })
-		}
+		unchecked(array).Elements(func(value rawjson.Value) bool { return yield(value) })
 	}
 }
 
+// unchecked returns the data from where its value begins.
+func unchecked(data []byte) rawjson.Value { return data[skipSpace(data, 0):] }
+
 // skipSpace returns the index of the first byte at or after i that is not white space.
 func skipSpace(data []byte, i int) int { return rawjson.SkipSpace(data, i) }
-
-// maxNesting is how deep values may be nested, as in encoding/json.
-const maxNesting = 10000
 
 // escapedText returns what stands between the quotes of a raw JSON string, still escaped. It returns nil for any other value.
 func escapedText(value []byte) []byte { return rawjson.Value(value).Inside() }

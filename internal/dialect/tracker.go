@@ -1,6 +1,7 @@
 package dialect
 
 import (
+	"cmp"
 	"slices"
 	"strconv"
 )
@@ -125,10 +126,7 @@ func (t *Tracker) AppendRecord(b, rec []byte, ev Event, other *Tracker) []byte {
 // followAppended follows the records that were appended to b from start on, and returns b.
 func (t *Tracker) followAppended(start int, b []byte) []byte {
 	for rest := b[start:]; len(rest) > 0; {
-		n := t.form.Split(rest)
-		if n == 0 {
-			n = len(rest)
-		}
+		n := cmp.Or(t.form.Split(rest), len(rest))
 		t.Follow(rest[:n])
 		rest = rest[n:]
 	}

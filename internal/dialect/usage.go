@@ -126,11 +126,7 @@ const BytesPerToken = 4
 func CompletionUsage(body []byte) (u Usage) {
 	add := func(result rawjson.Value) {
 		u.Prompt += TokenCount(result.Get("tokens_evaluated"))
-		output := TokenCount(result.Get("tokens_predicted"))
-		if output == 0 {
-			output = len(result.Get("content")) / BytesPerToken
-		}
-		u.Output += output
+		u.Output += cmp.Or(TokenCount(result.Get("tokens_predicted")), len(result.Get("content"))/BytesPerToken)
 	}
 
 	// A stream is not JSON and gives no results here. Its records have the counts.

@@ -2,6 +2,7 @@ package dialect
 
 import (
 	"bytes"
+	"cmp"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
@@ -91,12 +92,8 @@ func (f *UsageFinder) Read(piece []byte) Usage {
 
 func (f *UsageFinder) search(part []byte) {
 	u := findUsage(part)
-	if u.Prompt != 0 {
-		f.found.Prompt = u.Prompt
-	}
-	if u.Output != 0 {
-		f.found.Output = u.Output
-	}
+	f.found.Prompt = cmp.Or(u.Prompt, f.found.Prompt)
+	f.found.Output = cmp.Or(u.Output, f.found.Output)
 }
 
 // lastCount returns the last value of the first of the names that occurs in a part of a JSON text, or 0 if none occurs.

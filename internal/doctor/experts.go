@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
 // If a mixture of experts does not fit into VRAM, llama.cpp keeps experts in RAM, and copies them to the GPU for each batch of a prompt.
@@ -151,5 +152,5 @@ func commandToCreate(n *cluster.Node, from, tag string) (string, bool) {
 // hasUsualAddress reports whether the ollama command reaches an engine without OLLAMA_HOST. On port 11433, it does so through the node.
 func hasUsualAddress(site *cluster.Site) bool {
 	isLocalhost := slices.Contains([]string{"127.0.0.1", "localhost", "::1"}, site.Host)
-	return isLocalhost && (site.Port == "11434" || site.Port == "11433")
+	return isLocalhost && (site.Port == netx.OllamaPort || site.Port == netx.MovedOllamaPort)
 }

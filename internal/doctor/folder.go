@@ -28,7 +28,7 @@ func ModelFolderNote(n *cluster.Node) string {
 		return ""
 	}
 	return "OllamaMax cannot read Ollama's model folder, so it does not verify the files.\n" +
-		howToReadModels(n, "run "+cluster.AsInstaller(n.OS, n.PerUser, "ollamamax install")+" again") + "."
+		"Everything else works. `ollamamax doctor` has the details.\n"
 }
 
 // cannotReadModels reports whether the model folder of a node's Ollama is unreadable, missing or unknown. A node reports its blobs as

@@ -46,8 +46,8 @@ func TestTheDoctorSaysWithoutAWarningThatNobodyVerifiesTheModels(t *testing.T) {
 			if n.NoService && strings.Contains(advice, " ollamamax") {
 				t.Errorf("got %q, want neither the account nor the service ollamamax", advice)
 			}
-			if note := ModelFolderNote(n); (note != "") != says || !strings.Contains(note, tc.want) {
-				t.Errorf("install says %q, want the same remedy as the doctor", note)
+			if note := ModelFolderNote(n); strings.Contains(note, "`ollamamax doctor`") != says || strings.Contains(note, "sudo") {
+				t.Errorf("install says %q, want it to name the doctor only if that has a remedy", note)
 			}
 		})
 	}

@@ -92,6 +92,9 @@ func absence(s api.Status, network api.Network, n *cluster.Node) (what, remedy s
 	case n.Condition == cluster.Dead && n.Cause == cluster.CauseClosed:
 		return "OllamaMax is not running on it: it has crashed, or the machine was shut down",
 			"Check that the machine is on. If it is, " + n.HowToRestartOllamaMax() + orRemove, true
+	case n.Condition == cluster.Dead && n.OS == "windows":
+		// Windows Firewall sends no refusal from a closed port, so the silence says nothing about the machine.
+		return state, "Check its power and network. If it is on, " + n.HowToRestartOllamaMax() + orRemove, true
 	case n.Condition != cluster.Alive:
 		return state, "Check its power and network, and that OllamaMax is running there" + localNetworkHint(s, network, n) + orRemove, true
 	}

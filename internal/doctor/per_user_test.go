@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -25,5 +26,16 @@ func TestAdviceForAPerUserNodeNeedsNoAdministratorAndNoService(t *testing.T) {
 		if isForService || !strings.Contains(advice, "`ollamamax install`") {
 			t.Errorf("got %q, want a plain `ollamamax install`", advice)
 		}
+	}
+}
+
+// Windows Firewall hides a closed port, so a PC at its login screen is as silent as one without power.
+func TestAdviceForASilentWindowsNodeCoversAPCThatIsOn(t *testing.T) {
+	n := &cluster.Node{ID: "pc", Name: "pc", PerUser: true, Condition: cluster.Dead}
+	n.OS = "windows"
+
+	_, remedy, _ := absence(api.Status{Quorum: true}, api.Network{}, n)
+	if want := "If it is on, log in on pc"; !strings.Contains(remedy, want) {
+		t.Errorf("got %q, want %q", remedy, want)
 	}
 }

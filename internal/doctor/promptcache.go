@@ -20,5 +20,5 @@ func diagnosePromptCache(n *cluster.Node, add, warn addFunc) {
 		add(n.Name, off.Cost()+", but its persistent KV cache cannot be turned on: "+plaintext.Line(off.Why), "")
 		return
 	}
-	warn(n.Name, "its persistent KV cache is off, and "+off.Cost(), "To turn it on, "+n.HowToEnableCache())
+	warn(n.Name, "its persistent KV cache is off, and "+off.Cost(), cluster.WhatCacheDoes+" To turn it on, "+n.HowToEnableCache())
 }

@@ -43,10 +43,10 @@ type Config struct {
 	// Memory is how much memory (VRAM plus RAM) the cluster assumes this node has for models, such as 12GB. It may be
 	// lower or higher than what the node detects. A larger model is not placed here, unless it is split. Default 0: what
 	// the node detects.
-	Memory cluster.Size `yaml:"memory"`
+	Memory cluster.Size `yaml:"memory" reload:"live"`
 	// Lend is how much of this machine's memory may be used for split models, which fit on no single node, such as 12GB.
 	// It needs llama.cpp's ggml-rpc-server. The node caches its part of such a model on disk for a day. Default 0: none.
-	Lend cluster.Size `yaml:"lend"`
+	Lend cluster.Size `yaml:"lend" reload:"live"`
 }
 
 // APIKey is a secret. Printing or marshalling it gives a mask.

@@ -1,7 +1,6 @@
 package engine
 
 import (
-	"context"
 	"net"
 	"net/http"
 	"runtime"
@@ -10,12 +9,16 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/netx"
-	"github.com/ollamamax/ollamamax/internal/netx/roundtrip"
+	"github.com/ollamamax/ollamamax/internal/netx/httppool"
 )
 
 const (
 	maxIdleConns    = 1024
 	idleConnTimeout = 90 * time.Second
+
+	// plainIdleTimeout is for connections without TLS. It is longer than idleProbeInterval, so that there is always one that shows a
+	// restart. It is shorter than a usual proxy's timeout, such as nginx's 75 s, whose end of a connection would count as a restart.
+	plainIdleTimeout = 45 * time.Second
 )
 
 // reuse says which connections to a server are kept for the next request.
@@ -29,19 +32,11 @@ const (
 
 // connections holds the HTTP clients that lead to an engine.
 type connections struct {
-	transport *http.Transport   // for streamed request bodies, HTTPS, and requests that need a connection of their own
-	client    *roundtrip.Client // for all other requests, if the kind of engine has reuseAll
-	closing   *roundtrip.Client // for all other requests otherwise; it keeps no connections
+	transport *http.Transport     // for streamed request bodies, HTTPS, and requests that need a connection of their own
+	client    *httppool.Transport // for all other requests
 }
 
 func (e *Engine) newConnections() connections {
-	dial := func(ctx context.Context, host string) (net.Conn, error) {
-		if e.kind().hangsOnDisconnect {
-			return e.dialOllama(ctx, host)
-		}
-		return e.dial(ctx, host)
-	}
-
 	return connections{
 		transport: &http.Transport{
 			Proxy:       e.proxy(),
@@ -56,8 +51,7 @@ func (e *Engine) newConnections() connections {
 			IdleConnTimeout:     idleConnTimeout,
 			TLSHandshakeTimeout: 5 * time.Second,
 		},
-		client:  roundtrip.New(roundtrip.Config{MaxIdle: maxIdleConns, IdleTimeout: idleConnTimeout, Dial: dial, Lost: e.noteRestart}),
-		closing: roundtrip.New(roundtrip.Config{Dial: dial}),
+		client: httppool.New(httppool.Config{Dial: e.dial, IdleTimeout: plainIdleTimeout, Lost: e.noteRestart}),
 	}
 }
 
@@ -84,13 +78,10 @@ func (e *Engine) noteRestart() {
 
 // MayHaveRestarted reports whether the engine seems to have restarted since Status was last updated. It sends no request.
 func (e *Engine) MayHaveRestarted() bool {
-	base := e.baseURL.Load()
-	if base == nil || !e.tracksRestarts() {
+	if e.baseURL.Load() == nil || !e.tracksRestarts() {
 		return false
 	}
 
-	// Check calls noteRestart if it finds the idle connection closed.
-	e.client.Check(base.Host)
 	probed := e.Status().Engine
 	return probed.Condition == cluster.EngineReady && probed.Restarts != e.restarts.Load()
 }
@@ -147,16 +138,7 @@ func (e *Engine) sendNow(r *http.Request) (*http.Response, error) {
 		resp, err := e.transport.RoundTrip(r)
 		return resp, blameProxy(err)
 	}
-	if reuse == reuseAll {
-		return e.client.RoundTrip(r)
-	}
-	return e.closing.RoundTrip(r)
-}
-
-// withPort adds HTTP's default port to a host without a port.
-func withPort(host string) string {
-	if _, _, err := net.SplitHostPort(host); err != nil {
-		return net.JoinHostPort(strings.Trim(host, "[]"), "80")
-	}
-	return host
+	// An idle connection has goroutines, which must not outlive Run.
+	r.Close = reuse != reuseAll || e.hasStopped.Load()
+	return e.client.RoundTrip(r)
 }

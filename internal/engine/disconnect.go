@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/netx"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // This file works around a bug in Ollama (ollama/ollama#17131, in 0.33 and 0.40): if a client disconnects in mid-stream, Ollama can hang
@@ -28,41 +27,29 @@ import (
 const (
 	maxTokenGap  = 500 * time.Millisecond // after this long without data, the engine is not streaming
 	longestDrain = time.Second            // how long to discard tokens that have been waiting
+	largestDrain = 1 << 20                // how many bytes of them
+	bufferedRead = 5 * time.Millisecond   // the time within which a read returns data that has already arrived
 )
 
-// dialOllama connects to an Ollama, with a politeConn if the connection supports that.
-func (e *Engine) dialOllama(ctx context.Context, host string) (net.Conn, error) {
-	conn, err := e.dial(ctx, host)
-	if direct, ok := conn.(quietConn); ok {
-		return newPoliteConn(direct), err
+// dial connects to the engine, with a politeConn if it is an Ollama.
+func (e *Engine) dial(ctx context.Context, addr string) (net.Conn, error) {
+	conn, err := netx.DialWithin(e.deps.Network, dialTimeout)(ctx, "tcp", addr)
+	if err != nil || !e.kind().hangsOnDisconnect {
+		return conn, err
 	}
-	return conn, err
-}
-
-func (e *Engine) dial(ctx context.Context, host string) (net.Conn, error) {
-	conn, err := netx.DialWithin(e.deps.Network, dialTimeout)(ctx, "tcp", withPort(host))
-	if err != nil {
-		return nil, err
-	}
-	return socket.Direct(conn), nil
-}
-
-// quietConn is a connection with a method that reports whether there is nothing to read.
-type quietConn interface {
-	net.Conn
-	Quiet() bool
+	return newPoliteConn(conn), nil
 }
 
 // politeConn is a connection to an Ollama. Its Close returns at once, and disconnects after the next token or a silence.
 type politeConn struct {
-	quietConn
+	net.Conn
 	readLock chan struct{} // holds a value while a goroutine reads
 	heardAt  atomic.Int64  // when data last arrived, in Unix nanoseconds
 	closed   atomic.Bool
 }
 
-func newPoliteConn(c quietConn) *politeConn {
-	return &politeConn{quietConn: c, readLock: make(chan struct{}, 1)}
+func newPoliteConn(c net.Conn) *politeConn {
+	return &politeConn{Conn: c, readLock: make(chan struct{}, 1)}
 }
 
 func (c *politeConn) Read(p []byte) (int, error) {
@@ -72,7 +59,7 @@ func (c *politeConn) Read(p []byte) (int, error) {
 
 	c.readLock <- struct{}{}
 	defer func() { <-c.readLock }()
-	n, err := c.quietConn.Read(p)
+	n, err := c.Conn.Read(p)
 	if c.closed.Load() {
 		return 0, net.ErrClosed
 	}
@@ -90,43 +77,48 @@ func (c *politeConn) Close() error {
 
 // disconnect closes the connection, and first sends the line break if the engine is streaming.
 func (c *politeConn) disconnect() {
-	defer c.quietConn.Close()
+	defer c.Conn.Close()
+
+	wasWaiting := len(c.readLock) > 0
 
 	// The deadline ends a pending Read, which then releases the lock.
 	_ = c.SetReadDeadline(time.Now())
 	c.readLock <- struct{}{}
 	defer func() { <-c.readLock }()
 
-	if c.isStreaming() {
+	if c.isStreaming(wasWaiting) {
 		_ = c.SetWriteDeadline(time.Now().Add(maxTokenGap))
-		_, _ = c.quietConn.Write([]byte("\n"))
+		_, _ = c.Conn.Write([]byte("\n"))
 	}
 }
 
-// isStreaming reports whether the engine is still sending tokens. It discards them.
-func (c *politeConn) isStreaming() bool {
+// isStreaming reports whether the engine is still sending tokens. It discards them. The buffer is known to be empty if a Read was
+// waiting for data.
+func (c *politeConn) isStreaming(bufferIsEmpty bool) bool {
 	heardAt := time.Unix(0, c.heardAt.Load())
 	discarded := make([]byte, 4<<10)
 	isWithinToken := false
 	deadline := time.Now().Add(longestDrain)
-	for time.Now().Before(deadline) {
-		// Buffered data may be of any age. Only data that arrives after the buffer is empty proves that the engine is streaming now.
-		_ = c.SetReadDeadline(time.Now().Add(maxTokenGap))
-		bufferWasEmpty := c.Quiet()
-		if bufferWasEmpty {
-			_ = c.SetReadDeadline(heardAt.Add(maxTokenGap))
-		}
-		n, err := c.quietConn.Read(discarded)
+	for total := 0; total < largestDrain && time.Now().Before(deadline); {
+		// Even after a long silence there may be tokens in the buffer, if the client has not been reading.
+		began := time.Now()
+		_ = c.SetReadDeadline(began.Add(max(maxTokenGap-began.Sub(heardAt), bufferedRead)))
+		n, err := c.Conn.Read(discarded)
 		if err != nil {
 			return false
 		}
+		total += n
+
+		// Buffered data may be of any age. Only data that arrives after the buffer is empty proves that the engine is streaming now.
+		isNew := bufferIsEmpty || time.Since(began) >= bufferedRead
+		bufferIsEmpty = n < len(discarded)
 
 		// On /v1/responses and /v1/messages, the first token has several events, of which its delta is the last. The disconnect waits for
 		// that one: if two writes of one token failed, the handler would return without taking another token.
 		if name, found := lastEventName(discarded[:n]); found {
 			isWithinToken = !bytes.HasSuffix(name, []byte("delta"))
 		}
-		if bufferWasEmpty && !isWithinToken {
+		if isNew && !isWithinToken {
 			break
 		}
 		heardAt = time.Now()

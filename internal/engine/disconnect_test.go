@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -75,7 +76,7 @@ func TestAnOllamaFreesItsSlotWhenWeDisconnect(t *testing.T) {
 		openingEvents      int
 	}{
 		"a silent engine":                    {tokenGap: time.Minute, within: maxTokenGap},
-		"an engine that has long been so":    {tokenGap: time.Minute, unread: time.Second},
+		"an engine that has long been so":    {tokenGap: time.Minute, unread: time.Second, within: bufferedRead},
 		"pauses between the tokens":          {tokenGap: 20 * ms, within: 80 * ms},
 		"a busy machine that lags behind":    {tokenGap: ms, writeGap: 7 * ms, within: 28 * ms},
 		"several events for the first token": {tokenGap: ms, writeGap: 7 * ms, openingEvents: 5, within: 63 * ms},
@@ -124,7 +125,7 @@ func startStream(t *testing.T, ollama http.Handler) *politeConn {
 	if err != nil {
 		t.Fatal(err)
 	}
-	conn := newPoliteConn(raw.(quietConn))
+	conn := newPoliteConn(raw)
 	if _, err := io.WriteString(conn, "POST /api/generate HTTP/1.1\r\nHost: ollama\r\nContent-Length: 2\r\n\r\n{}"); err != nil {
 		t.Fatal(err)
 	}
@@ -132,4 +133,36 @@ func startStream(t *testing.T, ollama http.Handler) *politeConn {
 		t.Fatal(err)
 	}
 	return conn
+}
+
+func TestARequestThatEndsInMidStreamDoesNotHangAnOllama(t *testing.T) {
+	for _, cancels := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			e, host := inMemory(t)
+			ollama := &ollamaStream{time.Millisecond, 7 * time.Millisecond, make(chan time.Time, 1), t.Context().Done(), 0}
+			serveOllama(t, host, &http.Server{Handler: ollama})
+			ctx, cancel := context.WithCancel(t.Context())
+			defer cancel()
+			r, err := http.NewRequestWithContext(ctx, http.MethodPost, "/api/generate", strings.NewReader("{}"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			resp, err := e.RoundTrip(r)
+			if err != nil {
+				t.Fatal(err)
+			}
+			defer resp.Body.Close()
+
+			time.Sleep(time.Second)
+			if cancels {
+				cancel()
+			} else {
+				resp.Body.Close()
+			}
+			time.Sleep(40 * time.Millisecond)
+			if len(ollama.slotFreed) == 0 {
+				t.Errorf("the slot is not free; the request was cancelled: %v", cancels)
+			}
+		})
+	}
 }

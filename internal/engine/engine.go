@@ -23,6 +23,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/engine/manifestwatch"
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx"
@@ -66,6 +67,8 @@ type Deps struct {
 	Held []cluster.Model
 	// Hidden reports whether Status must not include a model. It may be nil.
 	Hidden func(name string) bool
+	// Manifests is the watch on an Ollama's model folder. It may be nil.
+	Manifests *manifestwatch.Watch
 	// Answered is called after each response to a client's prompt. It must not block. It may be nil.
 	Answered func(Response)
 	// RemoteWork is set only for the engine of a split model, and is used to detect hangs. It returns a number that grows while the
@@ -115,10 +118,11 @@ type Engine struct {
 	runners       runners                // the activity of a supervised engine's runner processes
 
 	// What the node has learned about the models.
-	contexts  *contexts              // their default context lengths
-	slots     runnerSlots            // their concurrency in an Ollama
-	digests   runner.Digests         // the digests of a llama-server's model files
-	lastModel atomic.Pointer[string] // the model of the last response; only set if the kind has loadsLast
+	listedAt  atomic.Pointer[time.Time] // when the last probe began that has learned all about an Ollama's models
+	contexts  *contexts                 // their default context lengths
+	slots     runnerSlots               // their concurrency in an Ollama
+	digests   runner.Digests            // the digests of a llama-server's model files
+	lastModel atomic.Pointer[string]    // the model of the last response; only set if the kind has loadsLast
 
 	// Requests.
 	served          atomic.Int64    // client requests since the node started
@@ -133,6 +137,7 @@ type Engine struct {
 	lastHeardAt atomic.Int64  // when the engine last sent anything, in nanoseconds since created
 	chunksRead  atomic.Int64  // chunks of responses to clients since the last check for a hang
 	restarts    atomic.Int64  // restarts that the node has inferred from closed connections; see noteRestart
+	hasStopped  atomic.Bool   // Run has returned
 	stuck       stuckDetector // whether an Ollama keeps requests waiting while it does no work
 
 	// The process of a supervised engine.
@@ -178,6 +183,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		deps.Hidden = func(string) bool { return false }
 	}
 	deps.Network = netx.OrSystem(deps.Network)
+	deps.Manifests = cmp.Or(deps.Manifests, new(manifestwatch.Watch))
 	e := &Engine{
 		cfg:             cfg,
 		deps:            deps,
@@ -193,6 +199,7 @@ func New(cfg Config, deps Deps) (*Engine, error) {
 		reloadLock:      make(chan struct{}, 1),
 	}
 	e.currentKind.Store(k)
+	e.listedAt.Store(new(time.Time))
 	e.connections = e.newConnections()
 
 	isAttached := cfg.Command == "" && cfg.HasEngine()
@@ -243,6 +250,7 @@ func (e *Engine) Run(ctx context.Context) error {
 
 	e.poll(ctx)
 	err := group.Wait()
+	e.hasStopped.Store(true)
 	e.closeIdle()
 	return err
 }
@@ -288,7 +296,7 @@ func (e *Engine) Where() string {
 }
 
 // Refresh updates Status. Call it after a request that changes the engine's models. For other changes, Run checks the
-// loaded models every second, and everything every five seconds, unless the node is idle.
+// loaded models every second, and everything every five seconds, unless the node is idle or Deps.Manifests sees no change.
 func (e *Engine) Refresh(ctx context.Context) {
 	if !e.cfg.HasEngine() {
 		return

@@ -102,8 +102,13 @@ func (s *Set) newMember(entry Other, earlier []*member) (*member, error) {
 		m.predecessor = namesake
 	}
 
+	cfg := entry.config(s.main.ModelsDir())
+	if sharesFolder := cfg.ModelsDir != "" && cfg.ModelsDir == s.main.ModelsDir(); sharesFolder {
+		deps.Manifests = s.main.deps.Manifests
+	}
+
 	var err error
-	m.Engine, err = New(entry.config(s.main.ModelsDir()), deps)
+	m.Engine, err = New(cfg, deps)
 	return m, err
 }
 

@@ -64,7 +64,7 @@ func (e *Engine) isOllama(ctx context.Context, list listing) (bool, error) {
 func hasTag(model gjson.Result) bool { return strings.Contains(model.Get("id").Str, ":") }
 
 // probeOllama asks an Ollama for its version, its models and the loaded ones. It returns nil if nothing has changed. Unless full is set,
-// it asks only for /api/ps as long as the same models stay loaded.
+// it asks only for /api/ps as long as the same models stay loaded, or the model folder is watched.
 func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	ps, err := e.get(ctx, "/api/ps")
 	if err != nil {
@@ -78,20 +78,22 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	// After a restart, everything is read again.
 	restarts := e.restarts.Load()
 	if restarts != e.Status().Engine.Restarts {
-		e.lastResponses = probeResponses{}
+		e.forgetResponses()
 	}
 
+	// A retry of /api/show cannot wait for a full probe, because a watched Ollama gets one only after a change.
 	samePS := bytes.Equal(ps, e.lastResponses.ps)
-	if !full {
+	if !full && !e.hasShowToRetry() {
 		if samePS {
 			return nil, nil
 		}
-		if next := e.withNewExpiries(ps); next != nil {
+		if next := e.withLoaded(ps); next != nil {
 			e.lastResponses.ps = ps
 			return next, nil
 		}
 	}
 
+	began := time.Now()
 	responses := probeResponses{ps: ps}
 	responses.version, err = e.get(ctx, "/api/version")
 	if err != nil {
@@ -110,6 +112,7 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	sameTags := bytes.Equal(responses.tags, e.lastResponses.tags)
 	isUnchanged := sameVersion && sameTags && samePS
 	if isUnchanged && !e.hasShowToRetry() {
+		e.listedAt.Store(&began)
 		return nil, nil
 	}
 
@@ -134,7 +137,10 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 	// If there was no time to ask /api/show about all models, the next full probe must see a change, so that it asks about the rest.
 	complete := e.addShowDetails(ctx, next.Models, next.Loaded)
 	next.shown = e.showCache
-	if !complete {
+	if complete {
+		e.listedAt.Store(&began)
+	} else {
+		e.listedAt.Store(new(time.Time))
 		responses.tags = nil
 	}
 	e.lastResponses = responses
@@ -174,13 +180,15 @@ func (e *Engine) emulatedRoutes(own []string) []string {
 	return slices.DeleteFunc(slices.Clone(dialect.RerankRoutes), func(route string) bool { return slices.Contains(own, route) })
 }
 
-// withNewExpiries returns the Status updated from /api/ps if the same models are loaded as before, and otherwise nil. Ollama moves a
-// model's expires_at after each response, and that is no reason to read all lists again.
-func (e *Engine) withNewExpiries(ps []byte) *Status {
+// withLoaded returns the Status updated from /api/ps alone, or nil if all lists must be read again. Ollama moves a model's expires_at after
+// each response, which is no reason for that. Another loaded model is one, unless a watch reports new models: `ollama rm` begins with an
+// unload, and a list at that moment would fail it on Windows.
+func (e *Engine) withLoaded(ps []byte) *Status {
 	next := *e.Status()
 	loaded := e.ollamaLoaded(ps)
 	same := slices.EqualFunc(next.Loaded, loaded, func(a, b cluster.Loaded) bool { return a.Name == b.Name && a.Digest == b.Digest })
-	if !same || e.lastResponses.ps == nil || next.Engine.Condition != cluster.EngineReady {
+	knowsModels := same || e.deps.Manifests.IsActive()
+	if !knowsModels || e.lastResponses.ps == nil || next.Engine.Condition != cluster.EngineReady {
 		return nil
 	}
 

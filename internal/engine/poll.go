@@ -45,14 +45,17 @@ func (e *Engine) poll(ctx context.Context) {
 		}
 
 		if isIdle {
-			full := ticks%idleFullProbeEvery == 0
+			full := ticks%idleFullProbeEvery == 0 && e.needsList()
 			e.update(ctx, full)
 		} else if ticks%e.probeEvery() == 0 {
-			full := ticks%fullProbeEvery == 0
+			full := ticks%fullProbeEvery == 0 && e.needsList()
 			e.update(ctx, full)
 		}
 	}
 }
+
+// needsList reports whether the engine's models may have changed, and can be listed without failing a user's command.
+func (e *Engine) needsList() bool { return e.deps.Manifests.NeedsReading(*e.listedAt.Load()) }
 
 // mayProbeRarely reports whether an idle node may probe the engine less often. The first request after an idle period waits for CatchUp,
 // so this is only for engines that respond quickly.

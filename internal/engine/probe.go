@@ -97,8 +97,17 @@ func (e *Engine) probeKind(ctx context.Context, full bool) (*Status, error) {
 
 // resetProbeState makes the next probe ask for everything, because another server may answer it.
 func (e *Engine) resetProbeState() {
-	e.lastResponses = probeResponses{}
+	e.forgetResponses()
 	e.recognized = false
+}
+
+// forgetResponses is for a server that may have restarted, and may have another model folder now. An added engine only shares the watch on
+// the main engine's folder, so it leaves that alone.
+func (e *Engine) forgetResponses() {
+	e.lastResponses = probeResponses{}
+	if e.deps.Name == "" {
+		e.deps.Manifests.Stop()
+	}
 }
 
 // get returns the body of a route that must answer 200 with JSON.

@@ -71,8 +71,6 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 	}
 
 	startsBefore := e.starts.Load()
-	ticker := time.NewTicker(reloadPollInterval)
-	defer ticker.Stop()
 	began := time.Now()
 	for {
 		force := time.Since(began) > maxWaitForIdle
@@ -80,9 +78,7 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 		if drained {
 			break
 		}
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, reloadPollInterval) {
 			return context.Cause(ctx)
 		}
 	}
@@ -91,9 +87,7 @@ func (e *Engine) Reload(ctx context.Context, replaced bool) error {
 	e.update(ctx, false)
 	e.requestRestart()
 	for e.starts.Load() == startsBefore {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, reloadPollInterval) {
 			return context.Cause(ctx)
 		}
 	}
@@ -116,20 +110,16 @@ func (e *Engine) Restart(ctx context.Context, frozen bool) error {
 		}
 	}
 
-	ticker := time.NewTicker(reloadPollInterval)
-	defer ticker.Stop()
 	if frozen {
 		startsBefore := e.starts.Load()
 		e.requestRestart()
 		for e.starts.Load() == startsBefore && ctx.Err() == nil {
-			<-ticker.C
+			periodic.Sleep(ctx, reloadPollInterval)
 		}
 	}
 
 	for e.Status().Engine.Condition != cluster.EngineReady {
-		select {
-		case <-ticker.C:
-		case <-ctx.Done():
+		if !periodic.Sleep(ctx, reloadPollInterval) {
 			return fmt.Errorf("restart the engine: it is not responding yet: %w", context.Cause(ctx))
 		}
 	}
@@ -153,13 +143,8 @@ func (e *Engine) tryDrain(ctx context.Context, startsBefore int64, force bool) b
 	base := e.baseURL.Swap(nil)
 	if force && !e.Idle() {
 		e.update(ctx, false)
-		ticker := time.NewTicker(reloadPollInterval)
-		defer ticker.Stop()
 		for !e.Idle() && ctx.Err() == nil && e.starts.Load() == startsBefore {
-			select {
-			case <-ticker.C:
-			case <-ctx.Done():
-			}
+			periodic.Sleep(ctx, reloadPollInterval)
 		}
 	}
 	if e.Idle() && ctx.Err() == nil {

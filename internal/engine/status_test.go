@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/netx/roundtrip"
+	"github.com/ollamamax/ollamamax/internal/netx/httppool"
 )
 
 // ollama simulates an Ollama in a synctest bubble. Each response takes delay. If gone is set, it refuses connections.
@@ -89,11 +89,12 @@ func withOllama(t *testing.T, test func(t *testing.T, e *Engine, o *ollama)) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &ollama{served: make(chan net.Conn, 100), closed: make(chan struct{})}
 		server := &http.Server{Handler: o}
+		server.SetKeepAlivesEnabled(false)
 		e, err := New(Config{}, Deps{Log: slog.New(slog.NewTextHandler(&o.logged, nil)), Changed: func() {}})
 		if err != nil {
 			t.Fatal(err)
 		}
-		e.client = roundtrip.New(roundtrip.Config{Dial: o.dial})
+		e.client = httppool.New(httppool.Config{Dial: o.dial})
 		ctx, cancel := context.WithCancel(t.Context())
 		var running sync.WaitGroup
 		running.Go(func() { _ = server.Serve(o) })

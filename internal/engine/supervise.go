@@ -12,10 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 	"github.com/ollamamax/ollamamax/internal/lib/process"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 )
 
 const (

@@ -10,7 +10,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 )
 
 func TestACancelledResponseIsNotLoggedAsAnEngineError(t *testing.T) {

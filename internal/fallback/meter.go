@@ -71,8 +71,7 @@ func newMeter(r *http.Request, o *order, reserved int64) *meter {
 
 // begin finds out from the header of a successful response whether it is a stream.
 func (m *meter) begin(resp *http.Response) {
-	kind := resp.Header.Get("Content-Type")
-	if m.generates && (strings.HasPrefix(kind, "text/event-stream") || strings.HasPrefix(kind, "application/x-ndjson")) {
+	if m.generates && dialect.HasStreamType(resp.Header) {
 		m.tracker = dialect.NewTracker(m.form, false)
 
 		// The length may change, because records are filtered on their way to the client.

@@ -24,10 +24,15 @@ func (c Change) Apply(ctx context.Context) error {
 	if err != nil {
 		return fmt.Errorf("find netsh: %w", err)
 	}
+	state, err := Read(c.Program)
+	if err != nil {
+		return err
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, applyTimeout)
 	defer cancel()
 
-	for _, args := range c.commands() {
+	for _, args := range c.commands(state) {
 		text, err := bounded.CombinedOutput(process.Background(exec.CommandContext(ctx, netsh, args...)))
 		if err != nil {
 			return fmt.Errorf("netsh %s: %w: %s", strings.Join(args, " "), err, strings.TrimSpace(string(text)))

@@ -1,13 +1,15 @@
 // Package firewall reads and changes the inbound rules of Windows Firewall for one program.
 //
 // A port whose clients must authenticate is opened on all networks, and any other port only on Private and Domain networks. Existing rules
-// are never changed, because a user may have chosen them. Rules are read from the registry, whose text is the same in every language.
+// are never changed, because a user may have chosen them. Only the block rules that Windows adds when its own question is cancelled give way
+// to ours. Rules are read from the registry, whose text is the same in every language.
 //
 // Start reading at State. Only firewall_windows.go talks to Windows.
 package firewall
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -71,11 +73,23 @@ type State struct {
 	Off      Profiles // where the firewall is turned off
 }
 
-// Missing returns the ports for which no rule allows anything. A rule that a user has narrowed or turned off is not missing.
+// Missing returns the ports for which no rule allows anything, or which a cancelled question has blocked. A rule that a user has narrowed or
+// turned off is not missing.
 func (s State) Missing(ports []Port) []Port {
+	cancelled := State{Rules: s.cancelledRules()}
 	return slices.DeleteFunc(slices.Clone(ports), func(p Port) bool {
-		return slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Allows && r.covers(p) })
+		return cancelled.Blocked(p) == 0 && slices.ContainsFunc(s.Rules, func(r Rule) bool { return r.Allows && r.covers(p) })
 	})
+}
+
+// cancelledRules returns the block rules that Windows has added because its question was cancelled. If the user has allowed some networks
+// there, the rules that block the others are a choice.
+func (s State) cancelledRules() []Rule {
+	rules := slices.DeleteFunc(slices.Clone(s.Rules), func(r Rule) bool { return !r.isFromPrompt })
+	if slices.ContainsFunc(rules, func(r Rule) bool { return r.Allows }) {
+		return nil
+	}
+	return rules
 }
 
 // Admitted returns the profiles in which the rules let connections to a port in. A rule that blocks overrides those that allow.
@@ -101,26 +115,36 @@ func (s State) HasOurRules() bool {
 // Change is a change of the rules for one program.
 type Change struct {
 	Program string
-	Open    []Port // each gets a rule
+	Open    []Port // each gets a rule, unless it has one
 	Remove  bool   // deletes the rules that OllamaMax has added
 }
 
-// commands returns the arguments of each netsh command that makes the change.
-func (c Change) commands() (commands [][]string) {
-	ourRule := func(verb string, more ...string) []string {
-		return append([]string{"advfirewall", "firewall", verb, "rule", "name=" + RuleName, "dir=in", "program=" + c.Program}, more...)
+// commands returns the arguments of each netsh command that makes the change in a firewall. Any change undoes a cancelled question.
+func (c Change) commands(s State) (commands [][]string) {
+	rule := func(verb, name string, more ...string) []string {
+		return append([]string{"advfirewall", "firewall", verb, "rule", "name=" + name, "dir=in", "program=" + c.Program}, more...)
 	}
 
-	if c.Remove {
-		commands = append(commands, ourRule("delete"))
+	deleted := map[string]bool{}
+	for _, r := range s.cancelledRules() {
+		deleted[r.Name] = true
 	}
-	for _, p := range c.Open {
+	if c.Remove {
+		deleted[RuleName] = true
+	}
+	for _, name := range slices.Sorted(maps.Keys(deleted)) {
+		commands = append(commands, rule("delete", name))
+	}
+
+	// Netsh deletes by name, and Windows names its rules after the program's description, so ours may be gone with them.
+	s.Rules = slices.DeleteFunc(slices.Clone(s.Rules), func(r Rule) bool { return deleted[r.Name] && r.Program != "" })
+	for _, p := range s.Missing(c.Open) {
 		profile := "any"
 		if p.IsKeyless {
 			profile = "private,domain"
 		}
 		commands = append(commands,
-			ourRule("add", "action=allow", "protocol="+p.Protocol, "localport="+strconv.Itoa(p.Number), "profile="+profile))
+			rule("add", RuleName, "action=allow", "protocol="+p.Protocol, "localport="+strconv.Itoa(p.Number), "profile="+profile))
 	}
 	return commands
 }

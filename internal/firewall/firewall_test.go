@@ -55,7 +55,7 @@ func TestRulesAreReadAsWindowsAppliesThem(t *testing.T) {
 
 func TestOnlyPortsWithKeysAreOpenedOnPublicNetworks(t *testing.T) {
 	var got []string
-	for _, args := range (Change{Program: "a b", Open: []Port{{UDP, 11436, false}, {TCP, 11434, true}}, Remove: true}).commands() {
+	for _, args := range (Change{Program: "a b", Open: []Port{{UDP, 11436, false}, {TCP, 11434, true}}, Remove: true}).commands(State{}) {
 		got = append(got, strings.Join(args[2:], "|"))
 	}
 
@@ -78,6 +78,37 @@ func TestAPortSurvivesTheCommandLine(t *testing.T) {
 	for _, text := range []string{"", "TCP", "TCP/0", "TCP/65536", "ICMP/1", "TCP/1/open", "TCP/1 profile=any"} {
 		if got, err := ParsePort(text); err == nil {
 			t.Errorf("%q: got %v, want an error", text, got)
+		}
+	}
+}
+
+func TestOnlyTheBlockRulesOfACancelledQuestionGiveWay(t *testing.T) {
+	rule := func(name string, allows, isFromPrompt bool) Rule {
+		return Rule{Name: name, Program: program, Allows: allows, IsActive: true, Profiles: Private, isFromPrompt: isFromPrompt}
+	}
+	ours := rule(RuleName, true, false)
+	cancelled := rule(RuleName, false, true)
+
+	for name, tc := range map[string]struct {
+		rules []Rule
+		want  string
+	}{
+		"cancelled":                       {[]Rule{cancelled, cancelled}, "delete name=OllamaMax, add name=OllamaMax"},
+		"cancelled, beside our rule":      {[]Rule{cancelled, ours}, "delete name=OllamaMax, add name=OllamaMax"},
+		"cancelled, under another name":   {[]Rule{rule("ollamamax.exe", false, true), ours}, "delete name=ollamamax.exe"},
+		"allowed on only some networks":   {[]Rule{cancelled, rule(RuleName, true, true)}, ""},
+		"blocked by a rule of the user's": {[]Rule{rule("Mine", false, false), ours}, ""},
+	} {
+		s := State{Program: program, Rules: tc.rules}
+		open := s.Missing([]Port{{Protocol: TCP, Number: 11436}})
+		var got []string
+		if len(open) > 0 {
+			for _, args := range (Change{Program: program, Open: open}).commands(s) {
+				got = append(got, args[2]+" "+args[4])
+			}
+		}
+		if got := strings.Join(got, ", "); got != tc.want {
+			t.Errorf("%s: got the commands %q, want %q", name, got, tc.want)
 		}
 	}
 }

@@ -4,13 +4,15 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
-	"runtime"
+	"strings"
 	"unsafe"
 
 	"github.com/go-ole/go-ole"
 	"github.com/go-ole/go-ole/oleutil"
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/registry"
+
+	"github.com/ollamamax/ollamamax/internal/lib/com"
 )
 
 // policyKey has the firewall's local settings. Every user may read it.
@@ -18,34 +20,35 @@ const policyKey = `SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\Fir
 
 // Read returns what the firewall does with connections to a program. It does not see the rules of a Group Policy.
 func Read(program string) (State, error) {
-	texts, err := ruleTexts()
+	rules, err := readRules(program)
 	if err != nil && !errors.Is(err, registry.ErrNotExist) {
 		return State{}, fmt.Errorf("read the rules of Windows Firewall: %w", err)
 	}
-
-	expand := func(path string) string {
-		// A path that cannot be expanded becomes "", and matches no program.
-		expanded, _ := registry.ExpandString(path)
-		return expanded
-	}
-	return State{Program: program, Rules: RulesFor(program, texts, expand), Networks: currentProfiles(), Off: profilesTurnedOff()}, nil
+	return State{Program: program, Rules: rules, Networks: currentProfiles(), Off: profilesTurnedOff()}, nil
 }
 
-func ruleTexts() (texts []string, err error) {
+func readRules(program string) (rules []Rule, err error) {
 	key, err := registry.OpenKey(registry.LOCAL_MACHINE, policyKey+"FirewallRules", registry.QUERY_VALUE)
 	if err != nil {
 		return nil, err
 	}
 	defer key.Close()
 
-	names, err := key.ReadValueNames(0)
-	for _, name := range names {
-		// An error means that the value was deleted meanwhile or is not a string, so it is skipped.
-		if text, _, err := key.GetStringValue(name); err == nil {
-			texts = append(texts, text)
+	expand := func(path string) string {
+		// A path that cannot be expanded becomes "", and matches no program.
+		expanded, _ := registry.ExpandString(path)
+		return expanded
+	}
+	ids, err := key.ReadValueNames(0)
+	for _, id := range ids {
+		// After an error, the value was deleted meanwhile or is not a string, and the empty text is no rule.
+		text, _, _ := key.GetStringValue(id)
+		for _, r := range RulesFor(program, []string{text}, expand) {
+			r.isFromPrompt = strings.HasPrefix(id, "TCP Query User{") || strings.HasPrefix(id, "UDP Query User{")
+			rules = append(rules, r)
 		}
 	}
-	return texts, err
+	return rules, err
 }
 
 func profilesTurnedOff() (off Profiles) {
@@ -64,7 +67,7 @@ func profilesTurnedOff() (off Profiles) {
 
 // currentProfiles returns the profiles of the connected networks, or 0 if the firewall does not tell them.
 func currentProfiles() Profiles {
-	defer useCOM()()
+	defer com.Enter()()
 
 	object, err := oleutil.CreateObject("HNetCfg.FwPolicy2")
 	if err != nil {
@@ -82,20 +85,6 @@ func currentProfiles() Profiles {
 		return 0
 	}
 	return Profiles(profiles.Val) & AllProfiles
-}
-
-// useCOM prepares this goroutine's thread for calls of COM, until the returned function is called.
-func useCOM() (done func()) {
-	runtime.LockOSThread()
-	// An error means that the thread is prepared already, or else the next call fails too.
-	err := windows.CoInitializeEx(0, windows.COINIT_APARTMENTTHREADED|windows.COINIT_DISABLE_OLE1DDE)
-
-	return func() {
-		if err == nil {
-			windows.CoUninitialize()
-		}
-		runtime.UnlockOSThread()
-	}
 }
 
 // netshPath does not search the PATH, in which a user's folder may come first.
@@ -128,7 +117,7 @@ func RunElevated(program string, args []string) error {
 	if err := errors.Join(fileErr, lineErr); err != nil {
 		return err
 	}
-	defer useCOM()()
+	defer com.Enter()()
 
 	const (
 		keepProcess   = 0x40  // SEE_MASK_NOCLOSEPROCESS

@@ -14,8 +14,9 @@ type Rule struct {
 	IsActive bool
 	Profiles Profiles
 
-	protocol string   // the IP protocol's number, or "" for all
-	ports    []string // numbers, ranges and keywords; none means all
+	isFromPrompt bool     // Windows has added it after its own question, when the program first listened on the network
+	protocol     string   // the IP protocol's number, or "" for all
+	ports        []string // numbers, ranges and keywords; none means all
 }
 
 // RulesFor returns the inbound rules that apply to a program. Each text is a value of the registry's FirewallRules key, in the grammar of

@@ -110,6 +110,7 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 
 // begin sends the request and reads the response's beginning.
 func (g *Gateway) begin(ctx context.Context, req *request, a *attempt) (err error) {
+	req = g.withAliasThink(a.target, req)
 	a.resp, err = g.sendIfItFits(ctx, a.x, req, a)
 	if err == nil && a.refusesAddedStream(req) {
 		// The gateway has asked for a stream that the client did not want, so it can do without.
@@ -150,9 +151,7 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 	c := g.call(ctx, a.x, adapted)
 	c.Parked = a.park
 	c.Urgency = a.urgency()
-	if c.Detour == "" {
-		c.Detour = a.lease.Detour
-	}
+	c.Detour = cmp.Or(c.Detour, a.lease.Detour)
 	if !a.admitted && a.target.Node.ID != g.deps.View().Self {
 		a.askForSlot(c.HTTP)
 		a.markBackground(c.HTTP)

@@ -59,7 +59,7 @@ func (a *attempt) readBeginning(req *request, limit int64) (err error) {
 	isLive := !generates && req.Infers && isLiveResponse(a.resp)
 
 	a.form = form
-	a.isStream = mayHaveRecords && hasStreamType(a.resp.Header)
+	a.isStream = mayHaveRecords && dialect.HasStreamType(a.resp.Header)
 	a.buf = getBuffer(a.isStream)
 
 	switch {
@@ -126,12 +126,6 @@ func (a *attempt) correctStatus() {
 
 // maxErrorBody is the size in bytes up to which a response with status 200 is searched for an error.
 const maxErrorBody = 64 << 10
-
-// hasStreamType reports whether a response is a stream of records.
-func hasStreamType(h http.Header) bool {
-	kind := h.Get("Content-Type")
-	return strings.HasPrefix(kind, "text/event-stream") || strings.HasPrefix(kind, "application/x-ndjson")
-}
 
 // retryAfter returns the delay in the Retry-After header, capped at an hour, or 0 if there is none.
 func retryAfter(h http.Header) time.Duration {

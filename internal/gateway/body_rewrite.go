@@ -23,6 +23,7 @@ import (
 //   - A long non-streaming request is sent as a stream, which is then aggregated into the body that the engine would have sent.
 //   - A request for a split model loses the options that would reload it, such as num_ctx.
 //   - An alias is replaced by its model's name. An engine other than Ollama gets its own name for the model.
+//   - A request for an alias gets the alias's default for thinking, unless the client has chosen or the engine's model cannot think.
 //   - If the API key is restricted to some models, the request loses the fields that are not known to be safe.
 //   - A prompt that may be too long is first sent with truncate: false, so that Ollama refuses it instead of truncating it.
 //   - A prompt that needs a larger context window gets a num_ctx. Ollama's /v1 routes have no such field, so there the request names a

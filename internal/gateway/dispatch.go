@@ -55,6 +55,9 @@ func (g *Gateway) serve(x *exchange, req *request, isLastChoice bool) error {
 	if err := g.requireDigest(x, d); err != nil {
 		return err
 	}
+	if err := g.noteAliasThink(x, d); err != nil {
+		return err
+	}
 
 	x.setModel(req.Model)
 	g.countPairs(x, req)

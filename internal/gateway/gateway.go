@@ -65,13 +65,14 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/catalog"
 )
 
 // Config bounds what a client may ask of the gateway.
 type Config struct {
 	// MaxBodyBytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 1 GiB.
-	MaxBodyBytes int64 `yaml:"max_body_bytes"`
+	MaxBodyBytes int64 `yaml:"max_body_bytes" reload:"live"`
 	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
 	// fifth of the machine's or the container's RAM. Queued requests may use as much again, and at least 256 MiB, for that part, their
 	// headers and their connections. Above either limit, requests are rejected with 503. Default 1 GiB.
@@ -81,9 +82,9 @@ type Config struct {
 	// Retry limits how many requests are retried.
 	Retry Retry `yaml:"retry"`
 	// Resume configures mid-stream failover, in which another node resumes an interrupted response.
-	Resume Resume `yaml:"resume"`
+	Resume Resume `yaml:"resume" reload:"live"`
 	// Stall controls when a request is also sent to a second node because the first one has stopped sending.
-	Stall Stall `yaml:"stall"`
+	Stall Stall `yaml:"stall" reload:"live"`
 }
 
 // Timeouts bound how long the gateway waits for a client.
@@ -92,9 +93,9 @@ type Timeouts struct {
 	Header time.Duration `yaml:"header"`
 	// Read is the time allowed for each chunk of a body to arrive. The whole body may take one more second per KiB.
 	// Default 60s.
-	Read time.Duration `yaml:"read"`
+	Read time.Duration `yaml:"read" reload:"live"`
 	// Write is the time allowed for a client to accept each chunk of a response. Default 60s.
-	Write time.Duration `yaml:"write"`
+	Write time.Duration `yaml:"write" reload:"live"`
 	// Idle is how long an idle connection is kept open. Default 2m.
 	Idle time.Duration `yaml:"idle"`
 }
@@ -164,6 +165,8 @@ type Deps struct {
 	Scheduler
 	// Aliases returns the configured aliases with all their models. The caller must not change the map. It may be nil.
 	Aliases func() map[string][]string
+	// AliasThink returns an alias's default for thinking, or "". It may be nil.
+	AliasThink func(alias string) dialect.Think
 	// Waiting returns the place in the queue of each waiting request, by the request's id.
 	Waiting func() map[string]int
 	Engines Engines

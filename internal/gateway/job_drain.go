@@ -34,10 +34,8 @@ func (g *Gateway) Run(ctx context.Context) {
 		g.noteOutages(now)
 		g.noteDrains(now, since)
 
-		select {
-		case <-ctx.Done():
+		if !ticker.Wait(ctx) {
 			return
-		case <-ticker.C:
 		}
 	}
 }

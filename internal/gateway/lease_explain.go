@@ -1,6 +1,7 @@
 package gateway
 
 import (
+	"cmp"
 	"encoding/json"
 	"net/http"
 
@@ -12,10 +13,7 @@ import (
 // explain responds with the facts from which the scheduler would choose a node for the request in the body. The query parameter "path"
 // names that request's route, /api/chat by default.
 func (g *Gateway) explain(x *exchange) {
-	path := x.r.URL.Query().Get("path")
-	if path == "" {
-		path = dialect.ChatRoute
-	}
+	path := cmp.Or(x.r.URL.Query().Get("path"), dialect.ChatRoute)
 
 	for _, rt := range routes() {
 		if rt.path == path && rt.infers() && !rt.does.Has(dialect.Multipart) {

@@ -365,10 +365,7 @@ func (g *Gateway) Requests(recent bool) []api.Request {
 	})
 
 	slices.SortFunc(list, func(a, b api.Request) int {
-		if c := a.Since.Compare(b.Since); c != 0 {
-			return c
-		}
-		return strings.Compare(a.ID, b.ID)
+		return cmp.Or(a.Since.Compare(b.Since), strings.Compare(a.ID, b.ID))
 	})
 	return list
 }

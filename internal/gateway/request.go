@@ -24,6 +24,8 @@ type request struct {
 	form     *multipartForm // nil if the body is no form
 	upload   *upload        // a body that is passed on while it arrives; nil for a body in memory
 
+	aliasThink dialect.Think // the alias's default for thinking, which text and body lack; see withAliasThink
+
 	length local.Length // the prompt's estimated tokens, for a node that chooses context windows
 
 	turn *cluster.Turn   // nil unless the prompt's KV cache may be saved
@@ -106,6 +108,7 @@ func (req *request) derive(path string, body rawjson.Pieces) *draft {
 	d.origin = fromGateway
 	d.Path = path
 	d.Translations = nil
+	d.aliasThink = ""
 
 	d.text = nil
 	d.body = body

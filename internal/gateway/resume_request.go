@@ -65,9 +65,10 @@ func (r *resumer) chooseMethod(
 // responseFor returns the response so far, together with the client's request in the API format that an engine reads. It also returns
 // the tools that have another name in that format.
 func (r *resumer) responseFor(to cluster.Target, memory *reservation) (resume.Response, map[string]dialect.ToolName, error) {
+	req := r.g.withAliasThink(to, r.req)
 	before := resume.Response{
-		Path:            r.req.Path,
-		Body:            r.req.text,
+		Path:            req.Path,
+		Body:            req.text,
 		Text:            dialect.Unescape(r.text),
 		Thinking:        dialect.Unescape(r.thinking),
 		Pieces:          r.tokens,
@@ -80,16 +81,16 @@ func (r *resumer) responseFor(to cluster.Target, memory *reservation) (resume.Re
 		Background:      r.isBackground,
 		Paused:          r.isPaused,
 	}
-	if r.req.renamed() {
-		before.Model = r.req.Model
+	if req.renamed() {
+		before.Model = req.Model
 	}
 
-	route := r.req.translatesFor(to.Engine)
+	route := req.translatesFor(to.Engine)
 	if route == "" {
 		return before, nil, nil
 	}
 
-	t, err := r.req.translate(to, r.req.Model, memory)
+	t, err := req.translate(to, req.Model, memory)
 	if err == nil {
 		err = memory.reserve(int64(t.Body.Len()))
 	}

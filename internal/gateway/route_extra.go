@@ -70,7 +70,7 @@ func impliedModel(v *cluster.View, req *request, caller cluster.Caller) (string,
 func isLiveResponse(resp *http.Response) bool {
 	kind := resp.Header.Get("Content-Type")
 	sound := strings.HasPrefix(kind, "audio/") || strings.HasPrefix(kind, "application/octet-stream")
-	return resp.StatusCode == http.StatusOK && (sound || hasStreamType(resp.Header))
+	return resp.StatusCode == http.StatusOK && (sound || dialect.HasStreamType(resp.Header))
 }
 
 // forwardModel serves a request whose path names a model. Engines other than Ollama often have no route for a single model, and Ollama's

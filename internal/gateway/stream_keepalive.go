@@ -115,7 +115,7 @@ func (w *keepAliveWriter) WriteHeader(status int) {
 
 	w.status = status
 	// A keep-alive would corrupt an error, or a body that is not a stream.
-	w.ended = status != http.StatusOK || !hasStreamType(w.pending)
+	w.ended = status != http.StatusOK || !dialect.HasStreamType(w.pending)
 	if !w.early {
 		maps.Copy(w.to.Header(), w.pending)
 		w.to.WriteHeader(status)

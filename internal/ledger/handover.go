@@ -3,6 +3,7 @@ package ledger
 import (
 	"context"
 	"maps"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -125,9 +126,7 @@ func (a *account) forget(id string) {
 func (a *account) withResponses(c Counts) Counts {
 	maps.DeleteFunc(a.handovers, func(_ string, h *handover) bool { return h.expired() })
 	c.Open = maps.Clone(a.open)
-	for id := range a.handovers {
-		c.TakenOver = append(c.TakenOver, id)
-	}
+	c.TakenOver = slices.AppendSeq(c.TakenOver, maps.Keys(a.handovers))
 	return c
 }
 

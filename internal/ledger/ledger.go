@@ -132,20 +132,13 @@ func (l *Ledger) Begin(ctx context.Context, c cluster.Caller, address string) (c
 	// The prompt now counts as waiting, and tries again when its turn should have come.
 	defer l.stopWaiting(holders)
 	deadline := time.Now().Add(maxWait)
-	for {
-		timer := time.NewTimer(wait)
-		select {
-		case <-timer.C:
-		case <-ctx.Done():
-			timer.Stop()
-			return quota, context.Cause(ctx)
-		}
-
+	for periodic.Sleep(ctx, wait) {
 		quota, wait, err = l.admit(holders, deadline, time.Now())
 		if wait == 0 {
 			return quota, err
 		}
 	}
+	return quota, context.Cause(ctx)
 }
 
 // Check reports whether a prompt that Begin has admitted may go to an engine now. The caller's other prompts may have used up a limit of

@@ -47,6 +47,9 @@ type System struct {
 	// Adapters and Power are nil on other systems than Windows.
 	Adapters func() []Adapter
 	Power    func() PowerStatus
+	// WatchFolder calls changed with the relative path of each file that changes anywhere in a folder, until ctx ends or the watch fails.
+	// The path is "" if anything may have changed, as when the watch has begun. It is nil on other systems than Windows.
+	WatchFolder func(ctx context.Context, folder string, changed func(path string)) error
 
 	recorded map[string]string // if not nil, collects the files that are read or listed, for Meter.Record
 }

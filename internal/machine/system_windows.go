@@ -13,6 +13,7 @@ import (
 // withWindows adds the calls that only Windows has.
 func withWindows(s System) System {
 	s.Adapters = adapters
+	s.WatchFolder = watchFolder
 	s.Power = powerStatus
 	return s
 }

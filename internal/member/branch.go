@@ -66,11 +66,7 @@ func (m *Member) heardIncarnation(heard uint64) {
 // checkBranch asks the goroutine that runs Raft to call changeBranch, if this node is on an old branch.
 func (m *Member) checkBranch() {
 	if m.onOldBranch() {
-		select {
-		case m.branches <- struct{}{}:
-		default:
-			// A request is pending already.
-		}
+		periodic.Wake(m.branches)
 	}
 }
 

@@ -58,9 +58,7 @@ func (m *Member) follow(ctx context.Context, before, state *cluster.State) {
 
 // disconnectRemoved closes the connections to a removed node, after giving it time to learn of its removal.
 func (m *Member) disconnectRemoved(ctx context.Context, id cluster.NodeID) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(disconnectDelay):
+	if periodic.Sleep(ctx, disconnectDelay) {
 		m.host.Disconnect(id)
 	}
 }

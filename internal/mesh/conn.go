@@ -99,24 +99,9 @@ func (c *conn) Write(b []byte) (int, error) {
 	return n, c.standardError(err)
 }
 
-// Quiet reports whether the conn can be reused: it is open, it is on the best path, and every byte that the peer has sent was read.
-// It never waits. If it returns false, the conn must not be used any more, because Quiet may have taken a byte from it.
-func (c *conn) Quiet() bool {
-	// The test below does not work over QUIC, where a Read after its deadline fails even if bytes have arrived.
-	if c.quic {
-		return false
-	}
-	if hasBetterPath(c.s) || !c.gotReply.Load() {
-		return false
-	}
-
-	// With a deadline in the past, Read returns only what has already arrived.
-	if err := c.s.SetReadDeadline(time.Unix(1, 0)); err != nil {
-		return false
-	}
-	n, err := c.s.Read(make([]byte, 1))
-	return n == 0 && IsTimeout(err) && c.s.SetReadDeadline(time.Time{}) == nil
-}
+// Stale reports whether an idle conn should be replaced with a new one. It should if there is a better path, or if it runs over QUIC, where
+// idle streams count towards the peer's limit of 256.
+func (c *conn) Stale() bool { return c.quic || hasBetterPath(c.s) }
 
 // CloseWrite tells the peer that nothing more comes. Reading goes on.
 func (c *conn) CloseWrite() error { return c.standardError(c.s.CloseWrite()) }

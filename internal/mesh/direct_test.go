@@ -89,7 +89,7 @@ func TestOnlyRaftAndReplicationRestartOnABetterPath(t *testing.T) {
 			t.Errorf("%s: %v, want %v", protocol, err, want)
 		}
 	}
-	if streams["http/1"].(*conn).Quiet() {
+	if !streams["http/1"].(*conn).Stale() {
 		t.Error("the next request would reuse a stream on the old path")
 	}
 	fresh, err := a.Dial(t.Context(), b.ID(), "http/1")

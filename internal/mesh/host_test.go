@@ -355,7 +355,7 @@ func requestBesideBulk(t *testing.T, write, streams int) {
 	c := dial(t, p.a, p.b)
 	begin := time.Now()
 	var trips []time.Duration
-	for received.Load() < 64<<20 || len(trips) < 100 {
+	for received.Load() < 64<<20 || len(trips) < 10 {
 		start := time.Now()
 		mustWrite(t, c, "heartbeat")
 		mustRead(t, c, "heartbeat")
@@ -363,7 +363,6 @@ func requestBesideBulk(t *testing.T, write, streams int) {
 	}
 	rate := float64(received.Load()) / time.Since(begin).Seconds() / 1e6
 	slices.Sort(trips)
-	t.Logf("%.0f MB/s; round trip: median %v, 99%% %v, longest %v",
-		rate, trips[len(trips)/2], trips[len(trips)*99/100], trips[len(trips)-1])
+	t.Logf("%.0f MB/s; round trip: median %v, longest %v", rate, trips[len(trips)/2], trips[len(trips)-1])
 	cancel()
 }

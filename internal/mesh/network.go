@@ -26,7 +26,7 @@ func transportsOn(n netx.Network) libp2p.Option {
 }
 
 func tcpOn(n netx.Network) libp2p.Option {
-	return libp2p.Transport(func(upgrader transport.Upgrader, manager network.ResourceManager) (*directTCP, error) {
+	return libp2p.Transport(func(upgrader transport.Upgrader, manager network.ResourceManager) (*networkTCP, error) {
 		return newTCP(n, upgrader, manager)
 	})
 }

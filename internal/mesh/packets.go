@@ -30,7 +30,7 @@ func (h *Host) Packets(id cluster.NodeID) (sent, lost uint64) {
 			sent += stats.PacketsSent
 			lost += stats.PacketsLost
 		} else if conn.As(&other) {
-			if tcp, ok := other.Transport().(*directTCP); ok {
+			if tcp, ok := other.Transport().(*networkTCP); ok {
 				tcpSent, tcpLost := tcp.sockets.packets(conn)
 				sent += tcpSent
 				lost += tcpLost

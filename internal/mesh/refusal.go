@@ -145,7 +145,7 @@ func (h *Host) connectAndClose(ctx context.Context, a ma.Multiaddr) error {
 	if err != nil {
 		return err
 	}
-	return wrapSocket(conn).Close()
+	return resetOnClose(conn).Close()
 }
 
 // closeIfRefused closes a silent QUIC connection if the peer's machine refuses TCP connections. No system closes the QUIC connections of a

@@ -107,13 +107,13 @@ func TestAStreamGoesOnThroughTheRelayWhenADirectConnectionComes(t *testing.T) {
 	t.Parallel()
 	a, b, relays := relayedPair(t, 1)
 	c := dialThrough(t, a, b, relays[0])
-	if !c.(*conn).Quiet() {
+	if c.(*conn).Stale() {
 		t.Error("a relayed stream is not used again")
 	}
 	a.AddAddrs(b.ID(), []string{b.listening()[0].String()})
 	awaitRelay(t, "a direct connection", func() bool { path, _ := a.Path(b.ID()); return path == cluster.Direct })
 	echoMegabyte(t, c)
-	if c.(*conn).Quiet() {
+	if !c.(*conn).Stale() {
 		t.Error("the next request would use the relay")
 	}
 }

@@ -147,7 +147,7 @@ func (h *Host) forgetRoutedRetries(p peer.ID, addrs []ma.Multiaddr) {
 // connectStandby dials one address, and waits until libp2p has taken the connection. libp2p never dials a peer that is already
 // connected. So the transport dials directly, and its listener passes the connection on as if it had accepted it.
 func (h *Host) connectStandby(ctx context.Context, p peer.ID, a ma.Multiaddr) {
-	tcp, ok := h.p2p.Network().(*swarm.Swarm).TransportForDialing(a).(*directTCP)
+	tcp, ok := h.p2p.Network().(*swarm.Swarm).TransportForDialing(a).(*networkTCP)
 	if !ok {
 		return
 	}

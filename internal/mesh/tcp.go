@@ -2,6 +2,7 @@ package mesh
 
 import (
 	"context"
+	"errors"
 	"net"
 	"time"
 
@@ -13,12 +14,11 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/ollamamax/ollamamax/internal/netx"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
-// directTCP is libp2p's TCP transport, with each connection wrapped by socket.Direct. It does its own dialing, because libp2p's
-// transport does not recognize wrapped connections as TCP: it does not set them up, and logs an error for each.
-type directTCP struct {
+// networkTCP is libp2p's TCP transport on a netx.Network. It does its own dialing and listening, because libp2p's transport knows only
+// the system's network, and hides its sockets.
+type networkTCP struct {
 	*tcp.TcpTransport
 	network  netx.Network
 	upgrader transport.Upgrader
@@ -27,9 +27,9 @@ type directTCP struct {
 	standbys chan transport.CapableConn // spare connections that this node has dialed, which the listeners hand to libp2p
 }
 
-func newTCP(on netx.Network, upgrader transport.Upgrader, manager network.ResourceManager) (*directTCP, error) {
+func newTCP(on netx.Network, upgrader transport.Upgrader, manager network.ResourceManager) (*networkTCP, error) {
 	t, err := tcp.NewTCPTransport(upgrader, manager, nil, tcp.DisableReuseport())
-	return &directTCP{
+	return &networkTCP{
 		TcpTransport: t,
 		network:      on,
 		upgrader:     upgrader,
@@ -40,12 +40,12 @@ func newTCP(on netx.Network, upgrader transport.Upgrader, manager network.Resour
 }
 
 // Dial implements transport.Transport.
-func (t *directTCP) Dial(ctx context.Context, at ma.Multiaddr, p peer.ID) (transport.CapableConn, error) {
+func (t *networkTCP) Dial(ctx context.Context, at ma.Multiaddr, p peer.ID) (transport.CapableConn, error) {
 	return t.DialWithUpdates(ctx, at, p, nil)
 }
 
 // DialWithUpdates implements transport.DialUpdater.
-func (t *directTCP) DialWithUpdates(
+func (t *networkTCP) DialWithUpdates(
 	ctx context.Context, at ma.Multiaddr, p peer.ID, updates chan<- transport.DialUpdate,
 ) (transport.CapableConn, error) {
 	scope, err := t.manager.OpenConnection(network.DirOutbound, true, at)
@@ -81,7 +81,7 @@ func (t *directTCP) DialWithUpdates(
 // connectTimeout limits the TCP connect, without the TLS handshake. libp2p uses the same value.
 const connectTimeout = 5 * time.Second
 
-func (t *directTCP) connect(ctx context.Context, at ma.Multiaddr) (manet.Conn, error) {
+func (t *networkTCP) connect(ctx context.Context, at ma.Multiaddr) (manet.Conn, error) {
 	network, addr, err := manet.DialArgs(at)
 	if err != nil {
 		return nil, err
@@ -92,41 +92,49 @@ func (t *directTCP) connect(ctx context.Context, at ma.Multiaddr) (manet.Conn, e
 	}
 
 	t.sockets.add(plain)
-	conn, err := manet.WrapNetConn(wrapSocket(plain))
+	conn, err := manet.WrapNetConn(resetOnClose(plain))
 	if err != nil {
 		_ = plain.Close()
 	}
 	return conn, err
 }
 
-// wrapSocket wraps a connection with socket.Direct. Closing it resets the connection, as libp2p does: the kernel then keeps
-// no data and no port for it.
-func wrapSocket(conn net.Conn) net.Conn {
+// resetOnClose makes Close reset a connection, as libp2p does: the kernel then keeps no data and no port for it.
+func resetOnClose(conn net.Conn) net.Conn {
 	if tcp, ok := conn.(interface{ SetLinger(int) error }); ok {
 		// This fails only if the connection is closed, which its next use reports.
 		_ = tcp.SetLinger(0)
 	}
-	return socket.Direct(conn)
+	return conn
 }
 
-// directListener records and wraps accepted connections, as connect does with dialed ones.
-type directListener struct {
+// recordingListener records and sets up accepted connections, as connect does with dialed ones.
+type recordingListener struct {
 	net.Listener
 	sockets *sockets
 }
 
-func (l directListener) Accept() (net.Conn, error) {
+func (l recordingListener) Accept() (net.Conn, error) {
 	conn, err := l.Listener.Accept()
-	if err != nil {
+	if errors.Is(err, net.ErrClosed) {
 		return nil, err
 	}
+	if err != nil {
+		return nil, temporaryError{err}
+	}
 	l.sockets.add(conn)
-	return wrapSocket(conn), nil
+	return resetOnClose(conn), nil
 }
+
+// temporaryError has libp2p accept again after a pause. After any other error, it closes the listener for good, although the error may
+// concern only one connection that was reset before it was accepted.
+type temporaryError struct{ error }
+
+func (temporaryError) Temporary() bool { return true }
 
 // Listen implements transport.Transport. It does not set SO_REUSEPORT as libp2p does: a second node could then listen on
 // the same port, and take half of the connections.
-func (t *directTCP) Listen(at ma.Multiaddr) (transport.Listener, error) {
+func (t *networkTCP) Listen(at ma.Multiaddr) (transport.Listener, error) {
 	network, addr, err := manet.DialArgs(at)
 	if err != nil {
 		return nil, err
@@ -136,7 +144,7 @@ func (t *directTCP) Listen(at ma.Multiaddr) (transport.Listener, error) {
 		return nil, err
 	}
 
-	l, err := manet.WrapNetListener(directListener{plain, t.sockets})
+	l, err := manet.WrapNetListener(recordingListener{plain, t.sockets})
 	if err != nil {
 		_ = plain.Close()
 		return nil, err

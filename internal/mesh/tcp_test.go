@@ -41,7 +41,7 @@ func (bare) UpgradeGatedMaListener(transport.Transport, transport.GatedMaListene
 // wsaeconnreset is Windows' error for a connection that was reset, which does not match syscall.ECONNRESET.
 const wsaeconnreset = syscall.Errno(10054)
 
-// TestConnectionsAreResetWhenTheyAreClosed checks that directTCP does to its connections what libp2p does to its own.
+// TestConnectionsAreResetWhenTheyAreClosed checks that networkTCP does to its connections what libp2p does to its own.
 func TestConnectionsAreResetWhenTheyAreClosed(t *testing.T) {
 	testenv.SkipInWine(t, "a reliable report of a reset: on a busy machine, the reader may see a plain end")
 
@@ -71,5 +71,23 @@ func TestConnectionsAreResetWhenTheyAreClosed(t *testing.T) {
 			t.Errorf("%s closes: the other reads %v", closes, err)
 		}
 		_ = far.Close()
+	}
+}
+
+// failingListener fails each Accept with its error.
+type failingListener struct {
+	net.Listener
+	err error
+}
+
+func (l failingListener) Accept() (net.Conn, error) { return nil, l.err }
+
+func TestOnlyAClosedListenerEndsLibp2psAcceptLoop(t *testing.T) {
+	for cause, want := range map[error]bool{syscall.ENOTCONN: true, net.ErrClosed: false} {
+		_, err := recordingListener{Listener: failingListener{err: &net.OpError{Op: "accept", Err: cause}}}.Accept()
+		temporary, ok := err.(interface{ Temporary() bool })
+		if got := ok && temporary.Temporary(); got != want {
+			t.Errorf("%v: got temporary=%v, want %v", cause, got, want)
+		}
 	}
 }

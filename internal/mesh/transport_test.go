@@ -23,6 +23,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 )
 
 // pair is two Transports that can reach each other. They admit each other until refusal is set.
@@ -116,7 +117,7 @@ var promises = []struct {
 	{"deadlines", checkDeadlines},
 	{"deadline before the answer", checkEarlyDeadline},
 	{"empty read", checkEmptyRead},
-	{"quiet", checkQuiet},
+	{"stale", checkStale},
 	{"large transfer", checkLargeTransfer},
 	{"refused with a reason", checkRefused},
 	{"no listener", checkNoListener},
@@ -251,41 +252,15 @@ func checkDeadlines(t *testing.T, p pair) {
 	}
 }
 
-// checkQuiet checks that a stream which is kept for later is not Quiet once the peer has sent something or ended it.
-func checkQuiet(t *testing.T, p pair) {
-	l := listen(t, p.b)
-	quiet := func(c net.Conn) bool { return c.(interface{ Quiet() bool }).Quiet() }
-	for name, speak := range map[string]func(net.Conn) error{
-		"sends":  func(c net.Conn) error { _, err := c.Write([]byte("x")); return err },
-		"ends":   func(c net.Conn) error { return c.(interface{ CloseWrite() error }).CloseWrite() },
-		"closes": func(c net.Conn) error { return c.Close() },
-	} {
-		near := dial(t, p.a, p.b)
-		if quiet(near) {
-			t.Errorf("%s: quiet before the peer has admitted us", name)
-		}
-		far := accept(t, l)
-		mustWrite(t, far, "b")
-		mustRead(t, near, "b")
-		if c := near.(*conn); c.quic {
-			if quiet(near) {
-				t.Errorf("%s: quiet, though nobody can know", name)
-			}
-			continue
-		}
-		for range 3 {
-			if !quiet(near) {
-				t.Fatalf("%s: not quiet when all is read", name)
-			}
-		}
-		mustWrite(t, far, "c")
-		mustRead(t, near, "c") // which waits, as before
-		if err := speak(far); err != nil {
-			t.Fatal(err)
-		}
-		for quiet(near) && t.Context().Err() == nil { // until it has arrived; the test's time bounds it
-			runtime.Gosched()
-		}
+// Package peercall looks for these methods.
+var _ peercall.Stream = (*conn)(nil)
+
+// checkStale checks that a stream is kept for the next request, unless it runs over QUIC.
+func checkStale(t *testing.T, p pair) {
+	listen(t, p.b)
+	c := dial(t, p.a, p.b).(*conn)
+	if got := c.Stale(); got != c.quic {
+		t.Errorf("Stale is %v, want %v", got, c.quic)
 	}
 }
 

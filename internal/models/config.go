@@ -17,24 +17,24 @@ type Config struct {
 	// Replicas is the desired number of replicas of a model that is pulled or created through the cluster, unless the
 	// request says otherwise. "all" means every eligible node. If fewer nodes are eligible, each of them gets one.
 	// Default 2.
-	Replicas cluster.Replicas `yaml:"replicas"`
+	Replicas cluster.Replicas `yaml:"replicas" reload:"live"`
 	// RepairAfter is how long a node may be unreachable, or a replica missing, before the cluster creates another replica.
 	// An expected absence may last 30 days, or one if no other node has the model. An operator's changes are applied
 	// immediately. Default 10m.
-	RepairAfter time.Duration `yaml:"repair_after"`
+	RepairAfter time.Duration `yaml:"repair_after" reload:"live"`
 	// Manual keeps the cluster from adding, replacing or deleting models on this node, even for a repair or an update. Only
 	// commands that are sent to this node change them. It still serves its models, and other nodes can copy them.
 	// The machine's owner can also set this with `ollamamax config set models.manual true`. Default false.
-	Manual bool `yaml:"manual"`
+	Manual bool `yaml:"manual" reload:"live"`
 	// Share lets devices on the network use this machine's models without an API key, through the port 11434 of any node that is open to
 	// them. They can then read, prompt and copy these models. The machine's owner can also set this with
 	// `ollamamax config set models.share true`. Default false.
-	Share bool `yaml:"share"`
+	Share bool `yaml:"share" reload:"live"`
 	// Pull lists models that the cluster pulls and replicates if it does not have them yet. A pull that fails is retried.
 	// Remove a model from the list before you delete it. Default none.
-	Pull []string `yaml:"pull"`
+	Pull []string `yaml:"pull" reload:"live"`
 	// Preload lists models that this node keeps loaded whenever it has them. Default none.
-	Preload []string `yaml:"preload"`
+	Preload []string `yaml:"preload" reload:"live"`
 	// RegistryListen is the address of the internal registry that this node's Ollama pulls from: an IPv4 address of this
 	// machine, and a port. Only that Ollama may connect, and it needs a secret. Set this if `ollamamax doctor` tells you
 	// to. Default: a free port on 127.0.0.1, and for an Ollama in a container also port 11437 on the container's bridge.
@@ -47,19 +47,19 @@ type Config struct {
 	Bandwidth int64 `yaml:"bandwidth"`
 	// DownloadBandwidth limits downloads from registries, in bytes per second for the whole cluster, such as 5MB/s or
 	// 40Mbit/s. The nodes that are downloading share it evenly. Default 0: no limit.
-	DownloadBandwidth int64 `yaml:"download_bandwidth"`
+	DownloadBandwidth int64 `yaml:"download_bandwidth" reload:"live"`
 	// DiskReserveBytes is the disk space that the cluster keeps free. It refuses a replica that would need it. Only `ollama pull`
 	// may use it, on the entry node. The machine's owner can also set this with
 	// `ollamamax config set models.disk_reserve_bytes 50GB`. Default 1 GiB.
-	DiskReserveBytes int64 `yaml:"disk_reserve_bytes"`
+	DiskReserveBytes int64 `yaml:"disk_reserve_bytes" reload:"live"`
 	// ScoringCopies lets the node put a rewritten copy of a reranker into Ollama at its first request, which takes as much disk space
 	// as the model. With false, the copies are deleted, and only Qwen3 rerankers without a head work on this node. Default true.
 	ScoringCopies bool `yaml:"scoring_copies"`
 	// CheckRate is how many bytes per second of the engine's model files are read to detect corruption. While the engine
 	// is serving requests, a quarter of it is used. 0 turns the checks off. Default 20 MB/s.
-	CheckRate int64 `yaml:"check_rate"`
+	CheckRate int64 `yaml:"check_rate" reload:"live"`
 	// CheckEvery is how often each model file is checked. Default 720h (30 days).
-	CheckEvery time.Duration `yaml:"check_every"`
+	CheckEvery time.Duration `yaml:"check_every" reload:"live"`
 }
 
 // Default returns the defaults.

@@ -46,12 +46,10 @@ func (m *Models) freeCopies(ctx context.Context, req freeRequest) (whyKept strin
 func (m *Models) discardAbandoned(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
-	select {
-	case m.discarding <- struct{}{}:
-		defer func() { <-m.discarding }()
-	case <-ctx.Done():
+	if m.discarding.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+	defer m.discarding.Release(1)
 
 	var errs []error
 	for _, u := range m.idleFetches() {

@@ -196,7 +196,7 @@ func (m *Models) fetchMissingBlobs(ctx context.Context, j *job, name manifest.Na
 	}
 
 	for _, event := range awaited {
-		for !isClosed(event) {
+		for !periodic.IsClosed(event) {
 			if err := m.awaitSupply(ctx, j, event, ended); err != nil {
 				return release, err
 			}
@@ -204,21 +204,12 @@ func (m *Models) fetchMissingBlobs(ctx context.Context, j *job, name manifest.Na
 	}
 
 	for _, s := range j.supplies {
-		if isClosed(s.Done()) && s.Err() != nil {
+		if periodic.IsClosed(s.Done()) && s.Err() != nil {
 			return release, s.Err()
 		}
 	}
 	m.reportProgress(j)
 	return release, nil
-}
-
-func isClosed(c <-chan struct{}) bool {
-	select {
-	case <-c:
-		return true
-	default:
-		return false
-	}
 }
 
 // awaitSupply returns when event is closed, or any supply has ended. Meanwhile it reports the job's progress.

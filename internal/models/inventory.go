@@ -1,6 +1,7 @@
 package models
 
 import (
+	"cmp"
 	"maps"
 	"os"
 	"path/filepath"
@@ -85,9 +86,7 @@ func (m *Models) compareWithInventory() {
 		return
 	}
 
-	if dir == "" {
-		dir = inv.Folder
-	}
+	dir = cmp.Or(dir, inv.Folder)
 	isNewList := dir != inv.Folder || !maps.Equal(held, inv.Held)
 	store := inv.Store
 	if dir != "" && (isNewList || !inv.watched) {

@@ -18,12 +18,8 @@ import (
 // localModel returns the model that the local Ollama has under a canonical name.
 func (m *Models) localModel(key string) (cluster.Model, bool) {
 	models, _ := m.deps.EngineModels()
-	for _, model := range models {
-		if cluster.CanonicalModel(model.Name) == key {
-			return model, true
-		}
-	}
-	return cluster.Model{}, false
+	engine := cluster.EngineState{Models: models}
+	return engine.Model(key)
 }
 
 // mayReplace returns an error unless a new model may take the name of one that the engine has. The installer calls it first.

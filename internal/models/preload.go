@@ -65,10 +65,8 @@ func (m *Models) keepLoaded(ctx context.Context) {
 			m.keepOneLoaded(ctx, name, states[name])
 		}
 
-		select {
-		case <-ctx.Done():
+		if !ticker.Wait(ctx) {
 			return
-		case <-ticker.C:
 		}
 	}
 }

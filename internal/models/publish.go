@@ -87,23 +87,32 @@ const idleScanEvery = time.Hour
 
 // watch scans the engine's models, cleans the spool and publishes the result, regularly and on request, until ctx ends.
 func (m *Models) watch(ctx context.Context) {
-	cleaned := false
 	retryPause := firstScanRetry
-	var lastCompleteScan time.Time
+	var scannedAt time.Time
+	var readAt time.Time // when the last scan began that has read the manifests; zero if it must be repeated
 	timer := time.NewTimer(0)
 	defer timer.Stop()
+	defer m.deps.Manifests.Stop()
 
 	for {
+		readsManifests := true
 		select {
 		case <-ctx.Done():
 			return
 		case <-m.scanRequests:
 			retryPause = firstScanRetry
 		case <-timer.C:
-			if periodic.PaceOf(ctx).Idle() && time.Since(lastCompleteScan) < idleScanEvery {
+			if periodic.PaceOf(ctx).Idle() && !readAt.IsZero() && time.Since(scannedAt) < idleScanEvery {
 				timer.Reset(scanEvery)
 				continue
 			}
+			readsManifests = m.deps.Manifests.NeedsReading(readAt)
+		}
+
+		rescan := m.stock.RescanBlobs
+		if readsManifests {
+			rescan = m.rescanAndWatch
+			readAt = time.Now()
 		}
 
 		// Deletions come first, so that the leader hears of them before it replaces the replicas.
@@ -111,22 +120,15 @@ func (m *Models) watch(ctx context.Context) {
 
 		nextScanIn := scanEvery
 		if _, isOllama := m.deps.EngineModels(); isOllama {
-			// A model has a temporary name while it is installed, which a crash of the node or the engine leaves behind. Fetches wait
-			// until the first cleaning has deleted such names.
-			isFirstCleaning := !cleaned
-			if err := m.install.Clean(ctx, isFirstCleaning); err != nil {
-				m.deps.Log.Debug("cannot delete leftover temporary names; will retry", "err", err)
+			if readsManifests && !m.cleanTemporaryNames(ctx) {
 				nextScanIn = firstScanRetry
-			} else if isFirstCleaning {
-				cleaned = true
-				close(m.startupCleaned)
 			}
 
 			// A node that has just joined takes no inventory before it has the cluster's State, so it must scan again.
 			hasState := m.deps.State().Version > 0
 
 			// Deletions are checked again, because that needs the engine's folder, which this scan may be the first to find.
-			complete := m.stock.Rescan(ctx) && hasState
+			complete := rescan(ctx) && hasState
 			m.compareWithInventory()
 			m.removeLeftoverBases(ctx)
 
@@ -144,12 +146,36 @@ func (m *Models) watch(ctx context.Context) {
 		m.publish()
 
 		// A scan that must be repeated does not count, so that an idle node does not skip the retry.
-		lastCompleteScan = time.Now()
+		scannedAt = time.Now()
 		if nextScanIn < scanEvery {
-			lastCompleteScan = time.Time{}
+			readAt = time.Time{}
 		}
 		timer.Reset(nextScanIn)
 	}
+}
+
+// cleanTemporaryNames reports whether it has deleted the unused temporary names. A model has such a name while it is installed, which a
+// crash of the node or the engine leaves behind. Fetches wait until the first cleaning has deleted them. Only watch may call it.
+func (m *Models) cleanTemporaryNames(ctx context.Context) bool {
+	isFirstCleaning := !m.hasCleaned
+	err := m.install.Clean(ctx, isFirstCleaning)
+	if err != nil {
+		m.deps.Log.Debug("cannot delete leftover temporary names; will retry", "err", err)
+	} else if isFirstCleaning {
+		m.hasCleaned = true
+		close(m.startupCleaned)
+	}
+	return err == nil
+}
+
+// rescanAndWatch is Stock.Rescan, and then watches the folder in which that has found all models. When the watch is stopped, the engine may
+// have another folder, so it is scanned again.
+func (m *Models) rescanAndWatch(ctx context.Context) (complete bool) {
+	complete = m.stock.Rescan(ctx)
+	if dir := m.stock.Folder(); complete && dir != nil {
+		m.deps.Manifests.Start(ctx, dir.Dir(), m.Rescan)
+	}
+	return complete
 }
 
 // sweep deletes the undo records, spooled blobs and saved manifests that are no longer needed.
@@ -289,7 +315,7 @@ func (m *Models) publishNow() {
 		Footprints: held.Footprints,
 		Damaged:    held.Damaged,
 		Shared:     held.Shared,
-		Combined:   m.combinedNames(),
+		Combined:   held.Combined,
 		Files:      files,
 		Deletions:  m.inventory.deletions(),
 		Loss:       m.inventory.loss(),
@@ -311,18 +337,7 @@ func (m *Models) publishNow() {
 	}
 }
 
-// combinedNames returns the names under which the engine's folder has several variants of a model.
-func (m *Models) combinedNames() map[string]bool {
-	combined := map[string]bool{}
-	listed, _ := m.deps.EngineModels()
-	for _, model := range listed {
-		if m.isCombined(model.Name) {
-			combined[model.Name] = true
-		}
-	}
-	return combined
-}
-
+// isCombined reports whether the engine's folder has several variants of a model under its name.
 func (m *Models) isCombined(model string) bool {
 	name, err := manifest.ParseName(model)
 	dir := m.stock.Folder()

@@ -43,12 +43,10 @@ func (m *Models) push(ctx context.Context, digest string) error {
 
 // pushNow does the work of push. Pushes run one at a time, because one may bring the blob that the next is for.
 func (m *Models) pushNow(ctx context.Context, digest string) error {
-	select {
-	case m.pushing <- struct{}{}:
-		defer func() { <-m.pushing }()
-	case <-ctx.Done():
+	if m.pushing.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
+	defer m.pushing.Release(1)
 	defer m.publish()
 	release := m.spool.Use(digest)
 	defer release()

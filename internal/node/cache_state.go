@@ -189,9 +189,7 @@ func (n *Node) describeCache(self *cluster.Node) {
 	}
 
 	cache.Unverified = !check.verified && cache.Files == 0
-	if trouble := plaintext.Line(check.trouble); trouble != "" {
-		cache.Trouble = trouble
-	}
+	cache.Trouble = cmp.Or(plaintext.Line(check.trouble), cache.Trouble)
 	if len(self.OtherEngines) == 0 && cache.Unverified {
 		hiddenWithoutFolder := check.hidden && n.cfg.PromptCache.Folder == ""
 		if why := whyNothingIsSaved(self, hiddenWithoutFolder); why != "" {
@@ -207,7 +205,7 @@ func (n *Node) whyCacheStaysOff(self *cluster.Node, hidden bool) string {
 		return "prompt_cache.enabled is false"
 	case !n.engines.CanSave():
 		return "only an Ollama or llama-server on the node's own machine can save its KV cache"
-	case e.Ours || e.Condition == cluster.EngineDown || e.Condition == cluster.EngineStarting:
+	case e.Ours || e.IsStopped():
 		return "the engine is not running"
 	}
 	return whyNothingIsSaved(self, hidden)

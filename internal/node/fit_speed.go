@@ -41,7 +41,7 @@ func expectedSpeed(node *cluster.Node, m cluster.Model, memory int64, speeds []s
 			continue
 		}
 		measured, held := node.Model(s.Model)
-		if !held || !generatesText(measured) || !runsOnItsNodeAlone(measured) {
+		if !held || !generatesText(measured) || !measured.RunsOnItsNodeAlone() {
 			continue
 		}
 
@@ -62,9 +62,6 @@ func expectedSpeed(node *cluster.Node, m cluster.Model, memory int64, speeds []s
 	}
 	return best
 }
-
-// runsOnItsNodeAlone reports whether a model is neither split across nodes nor forwarded to a remote server.
-func runsOnItsNodeAlone(m cluster.Model) bool { return m.Spread == "" && m.RemoteHost() == "" }
 
 // bytesPerToken returns how much of its weights a model reads for a token.
 func bytesPerToken(m cluster.Model) float64 {

@@ -39,6 +39,8 @@ func (n *Node) newLocal() *local.Engines {
 		Publish:         n.publishView,
 		HasOtherClients: n.hasOtherClients,
 		MayBeLoading:    n.mayBeLoading,
+
+		AllowsBackgroundWork: n.allowsBackgroundWork,
 	})
 
 	engines.SetCheckpoints(n.cfg.PromptCache.Checkpoints)
@@ -47,11 +49,13 @@ func (n *Node) newLocal() *local.Engines {
 	return engines
 }
 
+func (n *Node) allowsBackgroundWork() bool { return n.settings.Current().Schedule.BackgroundWork }
+
 // spare says whether the main engine is available for work that its owner has not asked for.
 func (n *Node) spare(self *cluster.Node) cluster.Spare {
 	host := local.Host{
 		HoldsOwnersModel: n.local.HoldsOwnersModel(self.Main()),
-		AcceptsProbes:    n.settings.Current().Schedule.BackgroundWork,
+		AcceptsProbes:    n.allowsBackgroundWork(),
 		EngineElsewhere:  n.engineElsewhere,
 	}
 	return host.Spare(self)

@@ -28,6 +28,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/control/survey"
 	"github.com/ollamamax/ollamamax/internal/datadir"
 	"github.com/ollamamax/ollamamax/internal/engine"
+	"github.com/ollamamax/ollamamax/internal/engine/manifestwatch"
 	"github.com/ollamamax/ollamamax/internal/fallback"
 	"github.com/ollamamax/ollamamax/internal/fault/garbage"
 	"github.com/ollamamax/ollamamax/internal/fault/heal"
@@ -81,6 +82,7 @@ type Node struct {
 	// This machine and its engines.
 	machine         *machine.Meter
 	engines         *engine.Set
+	manifests       *manifestwatch.Watch
 	engine          *engine.Engine // the main engine
 	engineElsewhere bool           // the main engine runs on another machine
 	local           *local.Engines
@@ -287,6 +289,7 @@ func OpenOn(ctx context.Context, on Host, cfg config.Config, version string, log
 
 // openEngines creates the node's engines, the guard of its fallback providers and the runner of split models. Run starts them.
 func (n *Node) openEngines() (err error) {
+	n.manifests = &manifestwatch.Watch{Notify: n.computer.Machine.WatchFolder, Log: n.log}
 	n.engines, err = engine.OpenSet(n.cfg.Engine, n.cfg.Engines, engine.Deps{
 		Log:          n.log,
 		Network:      n.computer.Network,
@@ -295,6 +298,7 @@ func (n *Node) openEngines() (err error) {
 		Environ:      os.Environ(),
 		Changed:      n.engineChanged,
 		Hidden:       isTemporaryName,
+		Manifests:    n.manifests,
 		SavesIn:      n.cacheDataDir(),
 		Answered:     func(r engine.Response) { n.signals.NoteResponse(signals.Response(r)) },
 		OtherCluster: func(h http.Header) error { return fallback.CheckOther(n.View(), h) },

@@ -8,7 +8,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 )
 
@@ -28,7 +27,7 @@ func (n *Node) serveBesideMovedOllama(ctx context.Context) {
 		Log:     n.log,
 		Network: n.computer.Network,
 		// Serve always ends with an error, when the keeper or the stopping node closes the listener.
-		Serve:       func(l net.Listener) { _ = n.ollamaServer.Serve(socket.Listen(l)) },
+		Serve:       func(l net.Listener) { _ = n.ollamaServer.Serve(l) },
 		UseOllamaAt: n.engine.MoveTo,
 		MayBeApp:    n.ollamaMayBeApp,
 	}

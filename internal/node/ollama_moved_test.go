@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/node"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 )
@@ -30,16 +31,16 @@ func TestANodeAwaitsItsTurnOnOllamasPortAndEndsItBeforeItsResponses(t *testing.T
 		parent := turns{given: make(chan struct{}), released: make(chan struct{})}
 		pc := c.New(clustertest.Models("mine"), func(s *clustertest.Setup) {
 			s.Engine.TokenGap = time.Second
-			s.Config.API.TakePort = portkeeper.Usual
+			s.Config.API.TakePort = netx.UsualOllama
 			s.Config.ApplyTakePort()
 		})
 		pc.BeforeRun = func(n *node.Node) { n.ShareOllamaPort(parent) }
 		pc.StopEngine()
-		c.Serve(pc.Host, portkeeper.Moved, pc.Engine)
+		c.Serve(pc.Host, netx.MovedOllama, pc.Engine)
 		pc.Start()
 		c.AwaitSettled()
 		wantClosed := func(when string) {
-			for _, address := range []string{portkeeper.Usual, portkeeper.AppClients} {
+			for _, address := range []string{netx.UsualOllama, portkeeper.AppClients} {
 				if got := portkeeper.Identify(t.Context(), pc.Host, address); got != portkeeper.Nothing {
 					t.Errorf("%s, %s has program %v, want none", when, address, got)
 				}
@@ -50,7 +51,7 @@ func TestANodeAwaitsItsTurnOnOllamasPortAndEndsItBeforeItsResponses(t *testing.T
 		close(parent.given)
 		time.Sleep(toSend)
 		const body = `{"model":"mine","prompt":"Hi","options":{"num_predict":15}}`
-		request, _ := http.NewRequest("POST", "http://"+portkeeper.Usual+"/api/generate", strings.NewReader(body))
+		request, _ := http.NewRequest("POST", "http://"+netx.UsualOllama+"/api/generate", strings.NewReader(body))
 		stream, err := pc.HTTP().Do(request)
 		if err != nil {
 			t.Fatal(err)

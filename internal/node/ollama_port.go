@@ -10,7 +10,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/access"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx/connections"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // openOllamaPort builds the server for the port that the node may have taken over from Ollama. serveOllamaPort adds its routes.
@@ -44,7 +43,7 @@ func (n *Node) serveOllamaPort(ctx context.Context) error {
 	n.ollamaServer.Handler = n.ollamaHandler(err != nil || bound.Addr().IsLoopback())
 
 	n.log.Info("serving Ollama's port, without API keys", "listen", listener.Addr())
-	return serve(n.ollamaServer, socket.Listen(listener))
+	return serve(n.ollamaServer, listener)
 }
 
 // ollamaHandler returns the handler of that port. Like Ollama, it checks a request's Host only if the port is on loopback.

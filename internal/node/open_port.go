@@ -21,7 +21,6 @@ import (
 const (
 	openPortEvery   = time.Minute // between two probes of the same addresses
 	openPortTimeout = time.Second
-	usualOllamaPort = "11434"
 )
 
 // watchOpenPorts keeps n.openPorts current until ctx ends. It looks at each new View.
@@ -65,7 +64,7 @@ func (n *Node) addressesToProbe() map[cluster.NodeID][]string {
 			continue
 		}
 		if host := cluster.HostOf(other.P2PAddrs); host != "" {
-			addresses[other.ID] = []string{net.JoinHostPort(host, usualOllamaPort)}
+			addresses[other.ID] = []string{net.JoinHostPort(host, netx.OllamaPort)}
 		}
 	}
 

@@ -182,7 +182,7 @@ func (n *Node) watchAvailability(ctx context.Context) {
 
 		checkCtx, cancel := context.WithTimeout(ctx, availableTimeout)
 		defer cancel()
-		isWorking := n.engines.BusyHere() || !n.lender.Idle()
+		isWorking := n.engines.BusyHere() || n.local.WorksInPause() || !n.lender.Idle()
 		why := watch.Poll(checkCtx, time.Now(), isWorking)
 		if why != last {
 			last = why

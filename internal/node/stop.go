@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"sync"
 	"time"
@@ -43,6 +44,24 @@ func (n *Node) closeWhenUnready(next http.Handler) http.Handler {
 	})
 }
 
+// hidesClosedPorts reports whether a connection to a closed port of this machine times out, as it does behind Windows Firewall.
+// `ollamamax connect` could then not tell a node that finishes its responses from one that has lost power, and would give them up. So such a
+// node keeps its API's port open until they have ended.
+func (n *Node) hidesClosedPorts() bool { return n.computer.Machine.OS == "windows" }
+
+// refuseWhenStopping takes the place of the closed port on a node that hidesClosedPorts. Only the health check is still served.
+func (n *Node) refuseWhenStopping(next http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if n.hidesClosedPorts() && n.stopping.Load() && r.URL.Path != "/api/v1/health" {
+			w.Header().Set("Content-Type", "application/json")
+			w.WriteHeader(http.StatusServiceUnavailable)
+			_, _ = io.WriteString(w, `{"error":"this node is shutting down"}`)
+			return
+		}
+		next.ServeHTTP(w, r)
+	})
+}
+
 // endResponses takes no new requests and waits for the running responses. After grace, or Hurry, it aborts them.
 // Without running responses, it waits at most idleGrace.
 func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
@@ -74,6 +93,10 @@ func (n *Node) endResponses(ctx context.Context, grace time.Duration) {
 	defer ending.Wait()
 	for _, s := range []*http.Server{n.server, n.ollamaServer, n.peerHTTP} {
 		ending.Go(func() {
+			staysOpen := s == n.server && n.hidesClosedPorts()
+			for staysOpen && len(n.gateway.Requests(false)) > 0 && ctx.Err() == nil {
+				periodic.Sleep(ctx, idleCheckInterval)
+			}
 			if err := s.Shutdown(ctx); err != nil && ctx.Err() != nil {
 				n.log.Warn("aborted the requests that were still running")
 				// Close fails only for sockets that are already gone.

@@ -14,8 +14,7 @@ var compressedFiles sync.Map
 
 // compress returns a file's bytes, compressed if the browser accepts gzip, and sets the headers that describe them.
 func compress(h http.Header, r *http.Request, name string, data []byte) []byte {
-	// Other types are small, or compressed already. For an unknown extension, the type is guessed from the bytes, so they must stay
-	// uncompressed.
+	// Other types are small, or compressed already.
 	if ext := path.Ext(name); ext != ".js" && ext != ".css" {
 		return data
 	}

@@ -51,6 +51,7 @@ func Handler(nodes func() []string) http.Handler {
 		}
 		data = compress(h, r, name, data)
 
+		h.Set("Content-Type", contentType(name))
 		h.Set("Content-Security-Policy", policy(name, addrs))
 		h.Set("Referrer-Policy", "no-referrer")
 		h.Set("X-Content-Type-Options", "nosniff")

@@ -7,6 +7,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -82,10 +83,7 @@ func (e *executor) list() []Entry {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 
-	all := []Entry{}
-	for _, p := range e.proposed {
-		all = append(all, p)
-	}
+	all := slices.AppendSeq([]Entry{}, maps.Values(e.proposed))
 	for _, a := range e.last {
 		entry := Entry{Step: a.step, ID: a.step.id(), State: Done, Since: a.began.UTC(), Ended: a.ended.UTC()}
 		switch {

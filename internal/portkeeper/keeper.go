@@ -22,13 +22,9 @@ import (
 )
 
 const (
-	// Usual is where Ollama listens by default.
-	Usual = "127.0.0.1:11434"
-	// Moved is where the user has moved it.
-	Moved = "127.0.0.1:11433"
 	// AppClients is where the app's chat window and the ollama command connect first if OLLAMA_HOST is localhost:11433.
-	// With the same variable, Ollama's server listens only on Moved, so these clients fall back to it while the node is stopped.
-	AppClients = "[::1]:11433"
+	// With the same variable, Ollama's server listens only on netx.MovedOllama, so these clients fall back to it while the node is stopped.
+	AppClients = "[::1]:" + netx.MovedOllamaPort
 )
 
 const (
@@ -46,9 +42,9 @@ type ollamaState int
 
 const (
 	unseen  ollamaState = iota // since the node's start, so it may need either port
-	running                    // at Moved
-	missing                    // from Moved
-	back                       // at Usual, which it also keeps while it is stopped, because it will need it at its next start
+	running                    // at netx.MovedOllama
+	missing                    // from netx.MovedOllama
+	back                       // at netx.UsualOllama, which it also keeps while it is stopped, because it will need it at its next start
 )
 
 // Deps are the values and functions that a Keeper needs from its node.
@@ -57,11 +53,11 @@ type Deps struct {
 	Network netx.Network
 	// Serve serves a listener until that is closed. The connections that it has accepted must outlive it.
 	Serve func(net.Listener)
-	// UseOllamaAt tells the node the new address of its Ollama, which is Moved at first. No listener is open meanwhile.
+	// UseOllamaAt tells the node the new address of its Ollama, which is netx.MovedOllama at first. No listener is open meanwhile.
 	UseOllamaAt func(address string)
 	// MayBeApp reports whether the running Ollama may belong to a desktop app.
 	MayBeApp func(context.Context) bool
-	// KeepsAppClients keeps AppClients open while Ollama is back at Usual. The setting "Expose Ollama to the network" moves a desktop
+	// KeepsAppClients keeps AppClients open while Ollama is back at netx.UsualOllama. The setting "Expose Ollama to the network" moves a desktop
 	// app's server there, but its window and the ollama command still connect to port 11433, and would find nothing.
 	KeepsAppClients bool
 	// HasNoOtherEngine, unless it is nil, reports whether nothing could serve a request while Ollama is missing. AppClients is then
@@ -116,7 +112,7 @@ func (k *Keeper) Run(ctx context.Context) {
 	k.started = time.Now()
 	k.deps.Log.Info("taking over Ollama's port once Ollama runs on port 11433; clients need no API key there", "listen", k.port.address)
 	for ctx.Err() == nil {
-		if accepts(ctx, k.deps.Network, Moved) {
+		if accepts(ctx, k.deps.Network, netx.MovedOllama) {
 			k.noteOllama(ctx)
 		} else if k.ollama != back {
 			k.lookForOllama(ctx)
@@ -147,7 +143,7 @@ func (k *Keeper) servesAppClients() bool {
 
 // relieveStandIn opens the ports that a StandIn serves. All checks come before the turn, because clients are refused from then on.
 func (k *Keeper) relieveStandIn(ctx context.Context) {
-	// No other program has the address of a StandIn. On port 11434, it responds only if Ollama runs at Moved.
+	// No other program has the address of a StandIn. On port 11434, it responds only if Ollama runs at netx.MovedOllama.
 	served := slices.DeleteFunc([]*port{&k.port, &k.appClients}, func(p *port) bool {
 		return Identify(ctx, k.deps.Network, hostaddr.Local(p.address)) != StandIn
 	})
@@ -167,7 +163,7 @@ func (k *Keeper) relieveStandIn(ctx context.Context) {
 	}
 }
 
-// noteOllama is called while Ollama is running at Moved.
+// noteOllama is called while Ollama is running at netx.MovedOllama.
 func (k *Keeper) noteOllama(ctx context.Context) {
 	if k.ollama != running {
 		k.mayBeApp = k.deps.MayBeApp(ctx)
@@ -176,7 +172,7 @@ func (k *Keeper) noteOllama(ctx context.Context) {
 	if k.ollama == back {
 		k.deps.Log.Info("Ollama has moved to port 11433 again, so the node takes over port 11434")
 		k.closePorts()
-		k.deps.UseOllamaAt(Moved)
+		k.deps.UseOllamaAt(netx.MovedOllama)
 		// A request that is just connecting to Ollama's old address must not reach the node.
 		periodic.Sleep(ctx, checkInterval)
 	}
@@ -194,12 +190,12 @@ func (k *Keeper) lookForOllama(ctx context.Context) {
 		k.release(ctx)
 	}
 
-	if k.port.listener == nil && Identify(ctx, k.deps.Network, Usual) == Ollama {
+	if k.port.listener == nil && Identify(ctx, k.deps.Network, netx.UsualOllama) == Ollama {
 		k.deps.Log.Warn("Ollama is back on port 11434, so its clients bypass the cluster. The node uses it there; " +
 			"`ollamamax doctor` says how to move it again")
 		k.closePorts()
 		k.ollama = back
-		k.deps.UseOllamaAt(Usual)
+		k.deps.UseOllamaAt(netx.UsualOllama)
 	}
 }
 

@@ -50,7 +50,7 @@ func (d *desktop) change(do func()) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	do()
-	if d.engine == Usual && d.held["11434"] {
+	if d.engine == netx.UsualOllama && d.held["11434"] {
 		d.t.Error("the node listens at its engine's address, want it never to call itself")
 	}
 }
@@ -61,7 +61,7 @@ func (d *desktop) holds(port string) (held bool) {
 }
 
 func (d *desktop) startNode() (stop func()) {
-	d.change(func() { d.engine = Moved })
+	d.change(func() { d.engine = netx.MovedOllama })
 	keeper := New(d.listen, Deps{
 		Log:         slog.New(slog.NewTextHandler(d, nil)),
 		Network:     d,
@@ -149,7 +149,7 @@ func TestGeneratedLoginsLeaveOllamaAndTheNodeWorking(t *testing.T) {
 
 func runLogins(t *testing.T, random *rand.Rand) {
 	upTo := func(most time.Duration) time.Duration { return time.Duration(random.Int64N(int64(most))) }
-	anyAddress := func() string { return []string{Usual, "0.0.0.0:11434"}[random.IntN(2)] }
+	anyAddress := func() string { return []string{netx.UsualOllama, "0.0.0.0:11434"}[random.IntN(2)] }
 	d := &desktop{Network: memnet.New().AddHost("pc"), t: t, held: map[string]bool{}}
 	d.listen, d.hasIPv6, d.isApp = anyAddress(), random.IntN(4) > 0, random.IntN(4) > 0
 	stopNode := d.startNode()
@@ -157,11 +157,11 @@ func runLogins(t *testing.T, random *rand.Rand) {
 
 	for range 12 {
 		retry := time.Second + upTo(1900*time.Millisecond)
-		_, stopOllama := d.startProgram(Moved, retry, respondWith(ollamaVersion))
+		_, stopOllama := d.startProgram(netx.MovedOllama, retry, respondWith(ollamaVersion))
 		time.Sleep(5*time.Second + upTo(time.Second))
 		d.want("closed beside a running Ollama", d.closedTime(upTo(90*time.Second)), time.Duration(0))
 		d.want("the app's clients are served", d.holds("11433"), d.hasIPv6)
-		d.wantEngine(Moved, "")
+		d.wantEngine(netx.MovedOllama, "")
 		d.change(d.log.Reset)
 		stopOllama()
 
@@ -183,19 +183,19 @@ func runLogins(t *testing.T, random *rand.Rand) {
 		case 3:
 			stopNode()
 			_, stopOther := d.startProgram(anyAddress(), retry, respondWith("a web site"))
-			_, stopOllama = d.startProgram(Moved, retry, respondWith(ollamaVersion))
+			_, stopOllama = d.startProgram(netx.MovedOllama, retry, respondWith(ollamaVersion))
 			synctest.Wait()
 			stopNode = d.startNode()
 			time.Sleep(time.Second)
 			stopOllama()
 			time.Sleep(upTo(70 * time.Second))
-			d.wantEngine(Moved, "another program uses")
+			d.wantEngine(netx.MovedOllama, "another program uses")
 			stopOther()
 		case 4:
 			stopNode()
 			stopNode = d.startNode()
 			d.want("closed until Ollama's first start", d.closedTime(70*time.Second), 70*time.Second)
-			_, stopOllama = d.startProgram(Moved, retry, respondWith(ollamaVersion))
+			_, stopOllama = d.startProgram(netx.MovedOllama, retry, respondWith(ollamaVersion))
 			d.want("closed after Ollama's first start", d.closedTime(time.Second), time.Duration(0))
 			stopOllama()
 		}
@@ -209,14 +209,14 @@ func (d *desktop) staysAway(minutes time.Duration) {
 		return
 	}
 	d.want("closed without the app", closed, minutes*3*time.Second)
-	d.wantEngine(Moved, "releasing port 11434")
+	d.wantEngine(netx.MovedOllama, "releasing port 11434")
 }
 
 func (d *desktop) losesItsVariable(address string, retry, within time.Duration) {
 	listens, stop := d.startProgram(address, retry, respondWith(ollamaVersion))
 	time.Sleep(within)
 	d.want("Ollama has its port back", listens.Load(), true)
-	d.wantEngine(Usual, "Ollama is back on port 11434")
+	d.wantEngine(netx.UsualOllama, "Ollama is back on port 11434")
 
 	stop()
 	d.want("free for Ollama's next start", d.closedTime(90*time.Second), 90*time.Second)
@@ -228,7 +228,7 @@ func TestOriginsFollowOllamaAndOutliveIt(t *testing.T) {
 		origins := NewOrigins(d)
 		sites := []string{"https://a.example", "https://b.example"}
 		for i, allowed := range sites {
-			_, stop := d.startProgram(Moved, time.Second, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			_, stop := d.startProgram(netx.MovedOllama, time.Second, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.Header.Get("Origin") == allowed {
 					w.Header().Set("Access-Control-Allow-Origin", allowed)
 				}

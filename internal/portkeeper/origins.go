@@ -20,7 +20,7 @@ type Origins struct {
 	allowed map[string]string // Ollama's last Access-Control-Allow-Origin for each origin
 }
 
-// NewOrigins returns an Origins that asks the Ollama at Moved.
+// NewOrigins returns an Origins that asks the Ollama at netx.MovedOllama.
 func NewOrigins(n netx.Network) *Origins {
 	return &Origins{network: n, allowed: map[string]string{}}
 }
@@ -34,7 +34,7 @@ func (o *Origins) Allowed(ctx context.Context, origin string) string {
 
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
-	response, err := askVersion(ctx, o.network, Moved, http.Header{"Origin": {origin}})
+	response, err := askVersion(ctx, o.network, netx.MovedOllama, http.Header{"Origin": {origin}})
 
 	o.mu.Lock()
 	defer o.mu.Unlock()

@@ -8,8 +8,6 @@ import (
 	"net/http"
 	"os"
 	"strings"
-
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // A proxy may keep running for a while after an upgrade, so later nodes must still understand these.
@@ -41,7 +39,7 @@ func Listen(path string) (net.Listener, error) {
 	if err := os.Chmod(path, 0o600); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	return socket.Listen(l), nil
+	return l, nil
 }
 
 type connKey struct{}

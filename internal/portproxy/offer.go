@@ -14,8 +14,6 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
-
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // errNotAccepted says that the node has not acted on a request, and never will.
@@ -24,7 +22,8 @@ var errNotAccepted = errors.New("the node has not accepted the request")
 // maxIdle is the number of idle connections to the node that are kept.
 const maxIdle = 128
 
-// nodeClient offers requests to the node.
+// nodeClient offers requests to the node. It does not use an http.Transport, which closes a broken connection by itself: an acceptance
+// that was still unread would be lost, and Ollama would run that request too.
 type nodeClient struct {
 	socket string
 	idle   chan *nodeConn
@@ -79,8 +78,7 @@ func (n *nodeClient) connect() (conn *nodeConn, wasIdle bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
-	direct := socket.Direct(raw)
-	return &nodeConn{UnixConn: raw, in: bufio.NewReader(direct), out: bufio.NewWriter(direct)}, false, nil
+	return &nodeConn{UnixConn: raw, in: bufio.NewReader(raw), out: bufio.NewWriter(raw)}, false, nil
 }
 
 // offerOn offers a request on one connection. It closes that after an error, and when the client leaves.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/netx/connections"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // maxConnections is the number of open connections above which idle ones are closed.
@@ -34,7 +33,7 @@ func (p *Proxy) Serve(ctx context.Context, l net.Listener, retire <-chan struct{
 	defer server.Close()
 
 	served := make(chan error, 1)
-	go func() { served <- server.Serve(socket.Listen(l)) }()
+	go func() { served <- server.Serve(l) }()
 	select {
 	case err := <-served:
 		return err

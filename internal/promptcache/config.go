@@ -20,18 +20,18 @@ type Config struct {
 	Folder string `yaml:"folder"`
 	// Size limits the total size of the cache files. They also never use more than a quarter of the free disk space.
 	// Default 20GB.
-	Size cluster.Size `yaml:"size"`
+	Size cluster.Size `yaml:"size" reload:"live"`
 	// Age is how long a cache file is kept. Default 72h.
-	Age time.Duration `yaml:"age"`
+	Age time.Duration `yaml:"age" reload:"live"`
 	// DailyWrites limits the bytes written per day, to reduce disk wear. Default 100GB.
-	DailyWrites cluster.Size `yaml:"daily_writes"`
+	DailyWrites cluster.Size `yaml:"daily_writes" reload:"live"`
 	// Standby copies each cache file to a second node with the model. If this node fails, only the last turn is processed
 	// again. Default false.
-	Standby bool `yaml:"standby"`
+	Standby bool `yaml:"standby" reload:"live"`
 	// Checkpoints lets hybrid and sliding-window models, such as Qwen3.5 and Gemma 4, reuse a system prompt that several
-	// requests share. The node sends that part to Ollama once as a request of its own. This needs no files, and does not
-	// depend on `enabled`. Default true.
-	Checkpoints bool `yaml:"checkpoints"`
+	// requests share. The node sends that part to Ollama once as a request of its own. It also has an agent's history processed
+	// before a follow-up. This needs no files, and does not depend on `enabled`. Default true.
+	Checkpoints bool `yaml:"checkpoints" reload:"live"`
 }
 
 // Default returns the defaults.

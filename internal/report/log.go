@@ -10,7 +10,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/api"
-	"github.com/ollamamax/ollamamax/internal/lib/logfile"
+	"github.com/ollamamax/ollamamax/internal/logfile"
 )
 
 // Log returns the last entries of a data directory's log that follow a cursor. It skips damaged and half-written lines.

@@ -1,7 +1,6 @@
 package rerank
 
 import (
-	"bufio"
 	"io"
 	"strings"
 )
@@ -16,8 +15,7 @@ type Copy struct {
 	Architecture string
 	Size         int64 // bytes
 
-	file   *file
-	header []byte
+	file *file
 }
 
 // NewCopy prepares the scoring copy of a GGUF file. Its error is Unsupported.
@@ -27,7 +25,7 @@ func NewCopy(from io.ReaderAt, size int64) (*Copy, error) {
 		return nil, unsupported("its file is damaged, because %v", err)
 	}
 
-	c := &Copy{file: f, Architecture: f.values["general.architecture"].text()}
+	c := &Copy{file: f, Architecture: f.Get("general.architecture").Text()}
 	switch c.Architecture {
 	case "bert":
 		c.Scorer, err = f.rewriteBERT()
@@ -41,41 +39,32 @@ func NewCopy(from io.ReaderAt, size int64) (*Copy, error) {
 	}
 
 	const minWindow = 64
-	trained, _ := f.values[c.Architecture+".context_length"].number()
+	trained, _ := f.Get(c.Architecture + ".context_length").Number()
 	if trained < minWindow {
 		return nil, unsupported("its file has a context length of %d tokens", trained)
 	}
 	c.Scorer.Window = int(min(trained, maxWindow))
 
-	f.set(c.Architecture+".pooling_type", numberValue(rankPooling))
-	f.set(c.Architecture+".embedding_length_out", numberValue(2))
-	f.set(c.Architecture+".classifier.output_labels", textsValue("yes", "no"))
-	c.header, c.Size = f.header()
+	f.set(c.Architecture+".pooling_type", uint32(rankPooling))
+	f.set(c.Architecture+".embedding_length_out", uint32(2))
+	f.set(c.Architecture+".classifier.output_labels", []string{"yes", "no"})
+	_, c.Size = f.Header()
 	return c, nil
 }
 
 // Write writes the file of the copy, which has the same bytes each time.
-func (c *Copy) Write(to io.Writer) error {
-	w := bufio.NewWriterSize(to, 256<<10)
-	if _, err := w.Write(c.header); err != nil {
-		return err
-	}
-	if err := c.file.writeData(w); err != nil {
-		return err
-	}
-	return w.Flush()
-}
+func (c *Copy) Write(to io.Writer) error { return c.file.Write(to) }
 
 // checkQwen3 returns the Scorer of a Qwen3-Reranker, whose tensors need no change.
 func (f *file) checkQwen3() (*Scorer, error) {
 	if err := f.checkHead(2); err != nil {
 		return nil, err
 	}
-	if labels := f.values["qwen3.classifier.output_labels"].texts(); len(labels) > 0 && labels[0] != "yes" {
+	if labels := f.Get("qwen3.classifier.output_labels").Texts(); len(labels) > 0 && labels[0] != "yes" {
 		return nil, unsupported(`its first label is %.40q instead of "yes"`, labels[0])
 	}
 
-	template := f.values["tokenizer.chat_template.rerank"].text()
+	template := f.Get("tokenizer.chat_template.rerank").Text()
 	const maxTemplate = 4 << 10
 	if !strings.Contains(template, "{query}") || !strings.Contains(template, "{document}") || len(template) > maxTemplate {
 		return nil, unsupported("its file lacks the prompt tokenizer.chat_template.rerank")
@@ -107,8 +96,8 @@ func (f *file) rewriteBERT() (*Scorer, error) {
 		return nil, err
 	}
 
-	tokens := f.values["tokenizer.ggml.tokens"].texts()
-	switch tokenizer := f.values["tokenizer.ggml.model"].text(); tokenizer {
+	tokens := f.Get("tokenizer.ggml.tokens").Texts()
+	switch tokenizer := f.Get("tokenizer.ggml.model").Text(); tokenizer {
 	case "t5":
 		return f.rewriteXLMRoberta(tokens)
 	case "bert":
@@ -160,12 +149,12 @@ func (f *file) addConstantOutput() error {
 
 // rewriteXLMRoberta returns the Scorer for the input <s> query </s></s> document </s>. llama.cpp adds the first and the last token.
 func (f *file) rewriteXLMRoberta(tokens []string) (*Scorer, error) {
-	end, exists := f.values["tokenizer.ggml.eos_token_id"].number()
+	end, exists := f.Get("tokenizer.ggml.eos_token_id").Number()
 	if !exists || int(end) >= len(tokens) || tokens[end] != "</s>" {
 		return nil, unsupported("its end token is not </s>")
 	}
 
-	f.set("tokenizer.ggml.add_bos_token", trueValue())
-	f.set("tokenizer.ggml.add_eos_token", trueValue())
+	f.set("tokenizer.ggml.add_bos_token", true)
+	f.set("tokenizer.ggml.add_eos_token", true)
 	return &Scorer{IsBERT: true, Template: "{query}</s></s>{document}"}, nil
 }

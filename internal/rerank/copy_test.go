@@ -2,7 +2,10 @@ package rerank
 
 import (
 	"bytes"
+	"crypto/sha256"
 	"errors"
+	"fmt"
+	"io"
 	"math"
 	"os"
 	"path/filepath"
@@ -63,9 +66,9 @@ func TestEachTokenOfACopyGetsItsOwnType(t *testing.T) {
 		data := tinyFile(t, tinymodel.BERT, numbers)
 		_, copied := rewritten(t, data)
 		before, after := mustRead(t, data), mustRead(t, copied)
-		tokens := before.values["tokenizer.ggml.tokens"].texts()
+		tokens := before.Get("tokenizer.ggml.tokens").Texts()
 		last := len(tokens) - 1
-		twin := slices.Index(after.values["tokenizer.ggml.tokens"].texts(), wordStart+queryWord(last))
+		twin := slices.Index(after.Get("tokenizer.ggml.tokens").Texts(), wordStart+queryWord(last))
 		first := slices.Index(tokens, firstToken)
 
 		for _, tc := range []struct{ sent, meant, tokenType int }{{last, last, 1}, {twin, last, 0}, {first, first, 0}} {
@@ -80,6 +83,15 @@ func TestEachTokenOfACopyGetsItsOwnType(t *testing.T) {
 	}
 }
 
+// Nodes of different releases must make the same blob of a model.
+func TestACopyKeepsItsDigest(t *testing.T) {
+	const want = "418b3bf71b06b7b9186bb3d17b60d8d61cb6f982bd841fe60feeb8acd18ac746"
+	_, copied := rewritten(t, tinyFile(t, tinymodel.BERT, "f16"))
+	if got := fmt.Sprintf("%x", sha256.Sum256(copied)); got != want {
+		t.Errorf("got the digest %s, want %s", got, want)
+	}
+}
+
 func TestQuantizedNumbersAreRead(t *testing.T) {
 	block := append([]byte{0x00, 0xb8, 0xfe, 3}, make([]byte, 30)...) // -0.5 times -2, 3 and zeros
 	for kind, raw := range map[uint32][]byte{
@@ -87,11 +99,12 @@ func TestQuantizedNumbersAreRead(t *testing.T) {
 		f16Tensor:  append([]byte{0x00, 0x3c, 0x00, 0xbe}, make([]byte, 60)...),
 		bf16Tensor: append([]byte{0x80, 0x3f, 0xc0, 0xbf}, make([]byte, 60)...),
 	} {
-		f := &file{tensors: []*tensor{{name: "t", shape: []uint64{32}, kind: kind}}}
-		if err := f.findData(bytes.NewReader(raw), 0, int64(len(raw)), []int64{0}); err != nil {
+		vector := &tensor{Shape: []uint64{32}, Type: kind, Data: io.NewSectionReader(bytes.NewReader(raw), 0, int64(len(raw)))}
+		row, err := vector.row(0)
+		if err != nil {
 			t.Fatal(err)
 		}
-		if got := rowOf(t, f, "t", 0)[:3]; !slices.Equal(got, []float32{1, -1.5, 0}) {
+		if got := row[:3]; !slices.Equal(got, []float32{1, -1.5, 0}) {
 			t.Errorf("type %d: got %v, want 1, -1.5 and 0", kind, got)
 		}
 	}
@@ -131,7 +144,7 @@ func FuzzACopyIsAWholeFile(f *testing.F) {
 
 	f.Fuzz(func(t *testing.T, kind uint8, at uint16, change []byte, cutOff uint32) {
 		data := slices.Clone(files[int(kind)%len(files)])
-		header, _ := mustRead(t, data).header()
+		header, _ := mustRead(t, data).Header()
 		copy(data[int(at)%len(header):], change)
 		data = data[:len(data)-int(cutOff)%len(data)]
 
@@ -140,7 +153,7 @@ func FuzzACopyIsAWholeFile(f *testing.F) {
 			return
 		}
 		_, copied := rewritten(t, data)
-		if pooling, _ := mustRead(t, copied).values[c.Architecture+".pooling_type"].number(); pooling != rankPooling {
+		if pooling, _ := mustRead(t, copied).Get(c.Architecture + ".pooling_type").Number(); pooling != rankPooling {
 			t.Errorf("got the pooling type %d, want %d", pooling, rankPooling)
 		}
 		c.Scorer.Pairs(&Request{Query: []byte(`"Some tea?"`)})

@@ -8,6 +8,8 @@ import (
 
 // This file reads the numbers of the few tensors that a scoring copy changes. They are written as float32.
 
+var le = binary.LittleEndian
+
 // The types of tensors that can be read.
 const (
 	f32Tensor  = 0
@@ -27,10 +29,10 @@ const maxLength = 1 << 20
 
 // dimensions returns the length of a row, and the number of rows. Both are 0 unless the tensor is a vector or a matrix of a usual size.
 func (t *tensor) dimensions() (columns, rows int64) {
-	if len(t.shape) == 0 || len(t.shape) > 2 {
+	if len(t.Shape) == 0 || len(t.Shape) > 2 {
 		return 0, 0
 	}
-	shape := append(t.shape[:len(t.shape):len(t.shape)], 1)
+	shape := append(t.Shape[:len(t.Shape):len(t.Shape)], 1)
 	if shape[0] > maxLength || shape[1] > maxLength {
 		return 0, 0
 	}
@@ -41,11 +43,11 @@ func (t *tensor) dimensions() (columns, rows int64) {
 func (t *tensor) rowSize() int64 {
 	columns, _ := t.dimensions()
 	switch {
-	case t.kind == f32Tensor:
+	case t.Type == f32Tensor:
 		return 4 * columns
-	case t.kind == f16Tensor || t.kind == bf16Tensor:
+	case t.Type == f16Tensor || t.Type == bf16Tensor:
 		return 2 * columns
-	case t.kind == q8Tensor && columns%q8Numbers == 0:
+	case t.Type == q8Tensor && columns%q8Numbers == 0:
 		return columns / q8Numbers * q8Bytes
 	}
 	return 0
@@ -60,14 +62,14 @@ func (t *tensor) leastSize() int64 {
 // row reads a row of a tensor whose rowSize is known.
 func (t *tensor) row(index int64) ([]float32, error) {
 	raw := make([]byte, t.rowSize())
-	if _, err := io.ReadFull(io.NewSectionReader(t.data, index*t.rowSize(), t.rowSize()), raw); err != nil {
+	if _, err := io.ReadFull(io.NewSectionReader(t.Data, index*t.rowSize(), t.rowSize()), raw); err != nil {
 		return nil, err
 	}
 
 	columns, _ := t.dimensions()
 	numbers := make([]float32, columns)
 	for i := range numbers {
-		switch t.kind {
+		switch t.Type {
 		case f32Tensor:
 			numbers[i] = math.Float32frombits(le.Uint32(raw[4*i:]))
 		case f16Tensor:
@@ -91,11 +93,11 @@ func fromFloat16(bits uint16) float32 {
 // replace gives the tensor new rows of float32. rowAt gets the tensor as it was.
 func (t *tensor) replace(columns, rows int64, rowAt func(old *tensor, index int64) ([]float32, error)) {
 	old := *t
-	t.kind = f32Tensor
-	t.size = 4 * columns * rows
-	t.shape = []uint64{uint64(columns), uint64(rows)}
+	t.Type = f32Tensor
+	t.Size = 4 * columns * rows
+	t.Shape = []uint64{uint64(columns), uint64(rows)}
 
-	t.write = func(w io.Writer) error {
+	t.Write = func(w io.Writer) error {
 		for index := range rows {
 			row, err := rowAt(&old, index)
 			if err != nil {

@@ -1,7 +1,6 @@
 package rerank
 
 import (
-	"bytes"
 	"slices"
 	"strings"
 )
@@ -41,8 +40,8 @@ func (f *file) restoreTokenTypes(tokens []string) (*Scorer, error) {
 
 	// llama.cpp adds the first and the last token, which it finds by these keys.
 	first := int64(slices.Index(tokens, firstToken))
-	f.set("tokenizer.ggml.bos_token_id", numberValue(uint32(first)))
-	f.set("tokenizer.ggml.seperator_token_id", numberValue(uint32(slices.Index(tokens, separator))))
+	f.set("tokenizer.ggml.bos_token_id", uint32(first))
+	f.set("tokenizer.ggml.seperator_token_id", uint32(slices.Index(tokens, separator)))
 
 	types.replace(columns, 2, func(old *tensor, index int64) ([]float32, error) { return old.row(1 - index) })
 	vectors.replace(columns, 2*rows, func(old *tensor, index int64) ([]float32, error) {
@@ -80,8 +79,8 @@ func (f *file) wordPiece(tokens []string) (*WordPiece, error) {
 		}
 	}
 
-	w := &WordPiece{Tokens: tokens, Lowercases: f.values["tokenizer.ggml.normalizer.lowercase"].flag(true)}
-	w.StripsAccents = f.values["tokenizer.ggml.normalizer.strip_accents"].flag(w.Lowercases)
+	w := &WordPiece{Tokens: tokens, Lowercases: f.Get("tokenizer.ggml.normalizer.lowercase").Bool(true)}
+	w.StripsAccents = f.Get("tokenizer.ggml.normalizer.strip_accents").Bool(w.Lowercases)
 	isCapitalized := func(token string) bool { return strings.HasPrefix(token, wordStart+"The") }
 	if w.Lowercases && slices.ContainsFunc(tokens, isCapitalized) {
 		return nil, unsupported("it was trained on cased text, but its file lacks tokenizer.ggml.normalizer.lowercase")
@@ -96,15 +95,14 @@ func (f *file) inventWords(count int) {
 		words[id] = wordStart + documentWord(id)
 		words[count+id] = wordStart + queryWord(id)
 	}
-	f.set("tokenizer.ggml.tokens", textsValue(words...))
+	f.set("tokenizer.ggml.tokens", words)
 
 	const normalToken = 1
-	kinds := bytes.Repeat(le.AppendUint32(nil, normalToken), len(words))
-	f.set("tokenizer.ggml.token_type", emptyArray(int32Type).extended(len(words), kinds))
-	if scores := f.values["tokenizer.ggml.scores"]; scores.isArrayOf(float32Type) {
-		f.set("tokenizer.ggml.scores", scores.extended(count, make([]byte, 4*count)))
+	f.set("tokenizer.ggml.token_type", slices.Repeat([]int32{normalToken}, len(words)))
+	if scores, exist := f.Get("tokenizer.ggml.scores").WithZeros(count); exist {
+		f.Set("tokenizer.ggml.scores", scores)
 	}
-	if f.values["bert.vocab_size"] != nil {
-		f.set("bert.vocab_size", numberValue(uint32(2*count)))
+	if f.Get("bert.vocab_size") != nil {
+		f.set("bert.vocab_size", uint32(2*count))
 	}
 }

@@ -31,8 +31,8 @@ func TestAnAbandonedResponseShowsTheSpeedOfACPU(t *testing.T) {
 		s := pcAndNAS(t)
 		giveUpOnNAS(s, "script")
 
-		_, offers, _ := s.evaluate(prompt(100), mains("pc"), time.Now())
-		if got, want := duration(offers[0].generation).Round(time.Millisecond), 40*time.Second; got != want {
+		_, bids, _ := s.evaluate(prompt(100), mains("pc"), time.Now())
+		if got, want := duration(bids[0].generation).Round(time.Millisecond), 40*time.Second; got != want {
 			t.Errorf("got an estimate of %v for 100 tokens on the NAS, want %v", got, want)
 		}
 	})

@@ -29,7 +29,7 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 	now := time.Now()
 	round := s.newRound(now)
 	replicas := round.view.Holders(r.Key())
-	own := slices.IndexFunc(replicas, func(o cluster.Replica) bool { return o.ID() == engine.ID() })
+	own := slices.IndexFunc(replicas, func(other cluster.Replica) bool { return other.ID() == engine.ID() })
 	if own < 0 {
 		// The engine lacks the model. It gets the request all the same, because it returns the right error.
 		return &cluster.Lease{Target: engine, Done: func(cluster.Outcome) {}}, cluster.Slots{}
@@ -43,26 +43,26 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 		return meant.Fit(other, &r.Request) == cluster.Shares && s.whyUnfit(other, r, nil, meant) == ""
 	})
 
-	o := s.newOffer(round, replicas[own], r)
-	s.estimateSpeed(round, &o, r)
-	s.estimate(round, &o, r)
-	waitsOnlyForMemory := o.blocked > 0 && o.busy < o.limit
-	isTrial := try && o.trial
-	mayHaveSlot := o.free || waitsOnlyForMemory || isTrial
-	if mayHaveSlot || o.waitsOnlyForPieces(r) {
-		return s.startAttempt(round, &o, r, true), cluster.Slots{}
+	b := s.newBid(round, replicas[own], r)
+	s.estimateSpeed(round, &b, r)
+	s.estimate(round, &b, r)
+	waitsOnlyForMemory := b.blocked > 0 && b.busy < b.limit
+	isTrial := try && b.trial
+	mayHaveSlot := b.free || waitsOnlyForMemory || isTrial
+	if mayHaveSlot || b.waitsOnlyForPieces(r) {
+		return s.startAttempt(round, &b, r, true), cluster.Slots{}
 	}
 
-	o.state.reclaimSlots()
+	b.state.reclaimSlots()
 	refusable := hasAlternative && now.Sub(r.Since) < refusableFor
 	if !refusable {
-		return s.startAttempt(round, &o, r, true), cluster.Slots{}
+		return s.startAttempt(round, &b, r, true), cluster.Slots{}
 	}
 
-	o.state.refusedAt[r.Gateway] = now
+	b.state.refusedAt[r.Gateway] = now
 	// If the engine reports its slots, all count as busy, so that the gateway does not see a free one.
-	busy := max(o.busy, o.Slots.Total, o.model.Slots)
-	return nil, cluster.Slots{Busy: busy, Total: o.limit}
+	busy := max(b.busy, b.Slots.Total, b.model.Slots)
+	return nil, cluster.Slots{Busy: busy, Total: b.limit}
 }
 
 // announceMoreSlots is called when an engine takes more requests than before. It calls Deps.Freed if the engine is serving requests

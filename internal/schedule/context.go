@@ -19,16 +19,16 @@ type window struct {
 	unsure        bool // the gateway must find out the size before it sends a long prompt
 }
 
-// windowOf returns the context window that a request would get on the node of an offer.
-func windowOf(o *offer, r *cluster.Claim, now time.Time) window {
-	w := givenWindow(o, r)
+// windowOf returns the context window that a request would get on the node of a bid.
+func windowOf(b *bid, r *cluster.Claim, now time.Time) window {
+	w := givenWindow(b, r)
 	w.withoutGrowth = w.tokens
-	if !o.nodeChoosesWindow() || !r.Grows {
+	if !b.nodeChoosesWindow() || !r.Grows {
 		return w
 	}
 
-	stats := o.stats
-	_, most := o.replica().Window()
+	stats := b.stats
+	_, most := b.replica().Window()
 	loaded := 0
 	if stats.loaded != nil && w.withoutGrowth > 0 {
 		loaded = cluster.BoundedTokens(stats.loaded.ContextLength)
@@ -49,49 +49,49 @@ func windowOf(o *offer, r *cluster.Claim, now time.Time) window {
 	return w
 }
 
-func (o *offer) replica() cluster.Replica { return cluster.Replica{Target: o.Target, Model: o.model} }
+func (b *bid) replica() cluster.Replica { return cluster.Replica{Target: b.Target, Model: b.model} }
 
-// nodeChoosesWindow reports whether the offer's node chooses the model's context windows.
-func (o *offer) nodeChoosesWindow() bool { return o.model.MaxContext > 0 }
+// nodeChoosesWindow reports whether the bid's node chooses the model's context windows.
+func (b *bid) nodeChoosesWindow() bool { return b.model.MaxContext > 0 }
 
 // reloadsFor reports whether the request's options would make the engine reload the model, although it is loaded.
-func (o *offer) reloadsFor(r *cluster.Claim) bool {
-	stats := o.stats
+func (b *bid) reloadsFor(r *cluster.Claim) bool {
+	stats := b.stats
 	context := stats.loadedContext()
-	defaultContext, _ := stats.defaultContext(o.model)
+	defaultContext, _ := stats.defaultContext(b.model)
 
 	// A node that chooses the windows lets a prompt use a larger one than it asks for, except for an embedding, and for a prompt that
 	// exceeds its own num_ctx.
 	isEmbedding := r.LongestInput != 0
-	if o.nodeChoosesWindow() && !isEmbedding {
+	if b.nodeChoosesWindow() && !isEmbedding {
 		needsOtherRunner := stats.runnerKnown && stats.runner != r.Runner
 		asked := cmp.Or(r.NumCtx, defaultContext)
-		windowTooSmall := context > 0 && context < min(asked, cmp.Or(o.model.Trained(), asked))
+		windowTooSmall := context > 0 && context < min(asked, cmp.Or(b.model.Trained(), asked))
 		needsNamedWindow := r.NumCtx > 0 && context > r.NumCtx && r.Tokens(guessBytes) >= r.NumCtx
 		return needsOtherRunner || windowTooSmall || needsNamedWindow
 	}
 
 	// Only an Ollama gets options that can cause a reload.
-	isOllama := o.Engine.Can().Stores
+	isOllama := b.Engine.Can().Stores
 	return isOllama && !stats.sameRunner(context, defaultContext, r)
 }
 
 // growsFor reports whether the node would load the model again to give the prompt a larger context.
-func (m *model) growsFor(o *offer, r *cluster.Claim) bool {
-	context := o.stats.loadedContext()
-	mayGrow := o.nodeChoosesWindow() && r.Grows && context != 0
-	if !mayGrow || !cluster.WorthGrowing(context, o.window.tokens) {
+func (m *model) growsFor(b *bid, r *cluster.Claim) bool {
+	context := b.stats.loadedContext()
+	mayGrow := b.nodeChoosesWindow() && r.Grows && context != 0
+	if !mayGrow || !cluster.WorthGrowing(context, b.window.tokens) {
 		return false
 	}
 	return cluster.Outgrows(m.likelyTokens(r), r.MaxTokens, context)
 }
 
-// neededWindow returns the smallest window with which the offer's engine would serve the request; 0 means its default.
-func (m *model) neededWindow(o *offer, r *cluster.Claim) int {
-	if r.Grows && o.nodeChoosesWindow() {
-		return min(m.likelyTokens(r), o.window.tokens)
+// neededWindow returns the smallest window with which the bid's engine would serve the request; 0 means its default.
+func (m *model) neededWindow(b *bid, r *cluster.Claim) int {
+	if r.Grows && b.nodeChoosesWindow() {
+		return min(m.likelyTokens(r), b.window.tokens)
 	}
-	return min(r.NumCtx, o.window.tokens)
+	return min(r.NumCtx, b.window.tokens)
 }
 
 // loadedContext returns the context with which the model is loaded, or is being loaded; 0 if that is unknown.
@@ -104,40 +104,40 @@ func (stats *modelStats) loadedContext() int {
 
 // givenWindow returns the context window that the engine gives a request if its node does not enlarge it.
 // If the loaded model shows that window, givenWindow also marks it as confirmed.
-func givenWindow(o *offer, r *cluster.Claim) window {
-	stats := o.stats
+func givenWindow(b *bid, r *cluster.Claim) window {
+	stats := b.stats
 	loaded := 0
 	if stats.loaded != nil {
 		loaded = cluster.BoundedTokens(stats.loaded.ContextLength)
 	}
 
-	usual, _ := o.replica().Window()
+	usual, _ := b.replica().Window()
 	switch {
-	case o.model.MLX():
+	case b.model.MLX():
 		return window{tokens: usual}
-	case !o.Engine.Can().Truncates || o.model.Spread != "":
+	case !b.Engine.Can().Truncates || b.model.Spread != "":
 		// No client can choose the window of such an engine, or of a split model.
 		stats.found.confirmed = loaded > 0
 		return window{tokens: cmp.Or(loaded, usual)}
 	case r.NumCtx > 0:
-		return window{tokens: min(r.NumCtx, cmp.Or(o.model.Trained(), r.NumCtx))}
+		return window{tokens: min(r.NumCtx, cmp.Or(b.model.Trained(), r.NumCtx))}
 	}
 
 	// The request gets the engine's default window.
-	known, asked := stats.defaultContext(o.model)
+	known, asked := stats.defaultContext(b.model)
 	if known == 0 {
 		return window{unsure: !asked || !stats.found.confirmed}
 	}
 
 	// An engine that unloads each model at once is not asked again, because that would cost each prompt a second load.
-	foundIsCurrent := stats.found.confirmed && stats.found.digest == o.model.Digest
+	foundIsCurrent := stats.found.confirmed && stats.found.digest == b.model.Digest
 	if stats.found.unloads && foundIsCurrent {
 		return window{tokens: known}
 	}
 	if known == loaded {
 		stats.found.confirmed = true
 	}
-	return window{tokens: known, unsure: known != loaded || !o.warm}
+	return window{tokens: known, unsure: known != loaded || !b.warm}
 }
 
 // mostTokens returns an upper bound of the prompt's length.
@@ -151,44 +151,44 @@ func (m *model) likelyTokens(r *cluster.Claim) int {
 // fits reports whether the prompt and the response fit into a context window. If the engine would truncate the prompt, it must
 // fit for certain. If the engine would refuse it, a likely fit is enough. Clients often set the response's limit far too high, so
 // that limit counts as at most half of the window.
-func (m *model) fits(o *offer, r *cluster.Claim, context int) bool {
+func (m *model) fits(b *bid, r *cluster.Claim, context int) bool {
 	// A growing window is judged by the rule that grows it, because a node with more memory would leave the response no more room.
-	if r.Grows && r.Waits() && o.nodeChoosesWindow() {
+	if r.Grows && r.Waits() && b.nodeChoosesWindow() {
 		return !cluster.Outgrows(m.likelyTokens(r), max(r.MaxTokens, 1), context)
 	}
 
 	tokens := m.mostTokens(r)
-	if o.neverTruncates(r) {
+	if b.neverTruncates(r) {
 		tokens = m.likelyTokens(r)
 	}
 	return tokens+min(r.MaxTokens, context/2) <= context
 }
 
 // neverTruncates reports whether the engine would refuse the prompt if it is too long, instead of truncating it.
-func (o *offer) neverTruncates(r *cluster.Claim) bool {
-	if r.Refusable || o.model.MLX() {
+func (b *bid) neverTruncates(r *cluster.Claim) bool {
+	if r.Refusable || b.model.MLX() {
 		return true
 	}
-	return o.Engine != nil && !o.Engine.Can().Truncates
+	return b.Engine != nil && !b.Engine.Can().Truncates
 }
 
-// mayFit reports whether the request may fit into the offer's context window. A window that the gateway has yet to find out gets
+// mayFit reports whether the request may fit into the bid's context window. A window that the gateway has yet to find out gets
 // the benefit of the doubt, unless the model was seen with too small a one. Otherwise the first node whose window is known would
 // get all long prompts.
-func (m *model) mayFit(o *offer, r *cluster.Claim) bool {
-	context := cmp.Or(o.window.tokens, o.stats.defaultCtx)
-	willBeFoundOut := o.window.unsure || (o.Engine.Can().TellsContext && o.stats.loaded == nil)
+func (m *model) mayFit(b *bid, r *cluster.Claim) bool {
+	context := cmp.Or(b.window.tokens, b.stats.defaultCtx)
+	willBeFoundOut := b.window.unsure || (b.Engine.Can().TellsContext && b.stats.loaded == nil)
 	if context == 0 && willBeFoundOut {
 		return true
 	}
-	return m.fits(o, r, cmp.Or(context, cluster.UsualContext))
+	return m.fits(b, r, cmp.Or(context, cluster.UsualContext))
 }
 
-// fitsOnlyOnCPU reports whether some offers may fit the request, but all of them would run it without a GPU.
-func (m *model) fitsOnlyOnCPU(offers []offer, r *cluster.Claim) (fits bool) {
-	for i := range offers {
-		if o := &offers[i]; m.mayFit(o, r) {
-			if o.cpuShare() < 1 {
+// fitsOnlyOnCPU reports whether some bids may fit the request, but all of them would run it without a GPU.
+func (m *model) fitsOnlyOnCPU(bids []bid, r *cluster.Claim) (fits bool) {
+	for i := range bids {
+		if b := &bids[i]; m.mayFit(b, r) {
+			if b.cpuShare() < 1 {
 				return false
 			}
 			fits = true
@@ -197,41 +197,41 @@ func (m *model) fitsOnlyOnCPU(offers []offer, r *cluster.Claim) (fits bool) {
 	return fits
 }
 
-// mayExceedEstimate reports whether only estimates say that the prompt is too long for the offer's GPU: that of its length, and that of
+// mayExceedEstimate reports whether only estimates say that the prompt is too long for the bid's GPU: that of its length, and that of
 // the memory. The node can try a larger window, and refuses the prompt if that does not fit.
-func (o *offer) mayExceedEstimate(r *cluster.Claim) bool {
+func (b *bid) mayExceedEstimate(r *cluster.Claim) bool {
 	isUntried := r.Grows && r.Waits() && r.TooSmallWindow == 0
-	return isUntried && o.model.MaxContextCause == cluster.CauseLacksMemory && o.cpuShare() < 1
+	return isUntried && b.model.MaxContextCause == cluster.CauseLacksMemory && b.cpuShare() < 1
 }
 
-// narrowByWindow narrows the offers down by their context windows. It returns the first of these that applies:
+// narrowByWindow narrows the bids down by their context windows. It returns the first of these that applies:
 //
-//  1. the offers whose window may fit the request, and if those have no GPU, also the GPUs that can try it;
-//  2. the offers whose window may be larger than is known;
-//  3. no offer, if the request should wait for a sleeping node with a larger window (only those stay in round.sleepers);
-//  4. the offers with the largest window.
-func (s *Scheduler) narrowByWindow(round *round, offers []offer, r *cluster.Claim) []offer {
-	if !r.Infers || r.Loads || len(offers) == 0 {
-		return offers
+//  1. the bids whose window may fit the request, and if those have no GPU, also the GPUs that can try it;
+//  2. the bids whose window may be larger than is known;
+//  3. no bid, if the request should wait for a sleeping node with a larger window (only those stay in round.sleepers);
+//  4. the bids with the largest window.
+func (s *Scheduler) narrowByWindow(round *round, bids []bid, r *cluster.Claim) []bid {
+	if !r.Infers || r.Loads || len(bids) == 0 {
+		return bids
 	}
 
 	m := s.model(r.Key())
-	fitsOnlyOnCPU := m.fitsOnlyOnCPU(offers, r)
-	fitting := keepOffers(offers, func(o *offer) bool { return m.mayFit(o, r) || (fitsOnlyOnCPU && o.mayExceedEstimate(r)) })
+	fitsOnlyOnCPU := m.fitsOnlyOnCPU(bids, r)
+	fitting := keepBids(bids, func(b *bid) bool { return m.mayFit(b, r) || (fitsOnlyOnCPU && b.mayExceedEstimate(r)) })
 	if fitting != nil {
 		return fitting
 	}
 
 	largest := 0
-	for i := range offers {
-		largest = max(largest, offers[i].window.tokens)
+	for i := range bids {
+		largest = max(largest, bids[i].window.tokens)
 	}
 	tooLong := m.likelyTokens(r) > largest
-	mayBeLarger := func(o *offer) bool {
-		unconfirmed := o.window.unsure && !o.stats.found.confirmed
-		return o.window.tokens == 0 || (tooLong && unconfirmed)
+	mayBeLarger := func(b *bid) bool {
+		unconfirmed := b.window.unsure && !b.stats.found.confirmed
+		return b.window.tokens == 0 || (tooLong && unconfirmed)
 	}
-	uncertain := keepOffers(offers, mayBeLarger)
+	uncertain := keepBids(bids, mayBeLarger)
 	if uncertain != nil {
 		return uncertain
 	}
@@ -246,11 +246,11 @@ func (s *Scheduler) narrowByWindow(round *round, offers []offer, r *cluster.Clai
 	if tooLong && r.NumCtx == 0 && r.Waits() {
 		round.sleepers = slices.DeleteFunc(round.sleepers, noHelp)
 		if len(round.sleepers) > 0 {
-			return offers[:0]
+			return bids[:0]
 		}
 	}
 
-	return keepOffers(offers, func(o *offer) bool { return o.window.tokens == largest })
+	return keepBids(bids, func(b *bid) bool { return b.window.tokens == largest })
 }
 
 // followVersion forgets what an earlier version of the model has added to each prompt. Its system prompt may have been longer.

@@ -47,16 +47,16 @@ func (stats *modelStats) defaultContext(m cluster.Model) (tokens int, asked bool
 }
 
 // leaseContext returns what the holder of a lease needs to keep the prompt from being truncated.
-func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContext {
+func (s *Scheduler) leaseContext(b *bid, r *cluster.Claim) cluster.LeaseContext {
 	m := s.model(r.Key())
-	m.followVersion(o.model.Digest)
+	m.followVersion(b.model.Digest)
 
-	c := cluster.LeaseContext{Tokens: o.window.tokens, MostTokens: m.mostTokens(r), LikelyTokens: m.likelyTokens(r)}
-	c.MostTokens = max(c.MostTokens, r.Tokens(1)+cluster.BoundedTokens(o.model.OwnText))
-	c.MustFindWindow = o.window.unsure && c.MostTokens > leastContext && !r.Loads
+	c := cluster.LeaseContext{Tokens: b.window.tokens, MostTokens: m.mostTokens(r), LikelyTokens: m.likelyTokens(r)}
+	c.MostTokens = max(c.MostTokens, r.Tokens(1)+cluster.BoundedTokens(b.model.OwnText))
+	c.MustFindWindow = b.window.unsure && c.MostTokens > leastContext && !r.Loads
 
 	surelyFits := !c.MustFindWindow && (c.Tokens == 0 || c.MostTokens < c.Tokens)
-	if o.nodeChoosesWindow() && r.LongestInput == 0 {
+	if b.nodeChoosesWindow() && r.LongestInput == 0 {
 		// The node may be unable to let the window grow just now.
 		surelyFits = c.MostTokens <= leastContext
 	}
@@ -64,11 +64,11 @@ func (s *Scheduler) leaseContext(o *offer, r *cluster.Claim) cluster.LeaseContex
 		return c
 	}
 
-	c.Check = windowCheck{s: s, r: r, id: o.ID(), stats: o.stats, held: o.model, expected: c.Tokens}
+	c.Check = windowCheck{s: s, r: r, id: b.ID(), stats: b.stats, held: b.model, expected: c.Tokens}
 	return c
 }
 
-// windowCheck implements cluster.WindowCheck. It has copies of what it needs from the offer, which is no longer valid when it is called.
+// windowCheck implements cluster.WindowCheck. It has copies of what it needs from the bid, which is no longer valid when it is called.
 type windowCheck struct {
 	s        *Scheduler
 	r        *cluster.Claim
@@ -97,7 +97,7 @@ func (c windowCheck) Found(tokens int, keptLoaded bool, tried []cluster.EngineID
 	if !isNews {
 		return true
 	}
-	return c.s.isOffered(c.id, c.r, tried)
+	return c.s.isBidder(c.id, c.r, tried)
 }
 
 func (c windowCheck) Exceeded(tokens int, tried []cluster.EngineID) (isStillChosen bool) {
@@ -112,14 +112,14 @@ func (c windowCheck) Exceeded(tokens int, tried []cluster.EngineID) (isStillChos
 	// The request is judged as its next attempt would be, which knows that the prompt exceeds this window.
 	longer := *c.r
 	longer.TooSmallWindow = max(c.r.TooSmallWindow, tokens)
-	return c.s.isOffered(c.id, &longer, tried)
+	return c.s.isBidder(c.id, &longer, tried)
 }
 
-// isOffered reports whether the engine that has a request is still among those from which the scheduler would choose.
-func (s *Scheduler) isOffered(id cluster.EngineID, r *cluster.Claim, tried []cluster.EngineID) bool {
+// isBidder reports whether the engine that has a request is still among those from which the scheduler would choose.
+func (s *Scheduler) isBidder(id cluster.EngineID, r *cluster.Claim, tried []cluster.EngineID) bool {
 	others := slices.DeleteFunc(slices.Clone(tried), func(other cluster.EngineID) bool { return other == id })
-	_, offers, _ := s.evaluate(r, others, time.Now())
-	return slices.ContainsFunc(offers, func(o offer) bool { return o.ID() == id })
+	_, bids, _ := s.evaluate(r, others, time.Now())
+	return slices.ContainsFunc(bids, func(b bid) bool { return b.ID() == id })
 }
 
 // doubtContexts marks context windows as unconfirmed where a node or an engine restarts, because its settings may have changed.
@@ -131,9 +131,8 @@ func (s *Scheduler) doubtContexts() {
 			continue
 		}
 
-		engineIsDown := t.Engine.Condition == cluster.EngineDown || t.Engine.Condition == cluster.EngineStarting
 		nodeRestarted := state.boot != 0 && state.boot != t.Node.Boot
-		if engineIsDown || nodeRestarted {
+		if t.Engine.IsStopped() || nodeRestarted {
 			for _, stats := range state.models {
 				stats.found.confirmed = false
 			}

@@ -64,20 +64,20 @@ func prolong(until *time.Time, asked time.Duration, now time.Time) {
 	}
 }
 
-// withoutCoolingDown removes the offers of engines that cool down, if another engine can serve the request at once. An engine that cools
+// withoutCoolingDown removes the bids of engines that cool down, if another engine can serve the request at once. An engine that cools
 // down still gets a free slot whenever one of its responses ends. So a request does not wait for another engine instead, and a
 // conversation stays with the engine that holds its KV cache.
-func withoutCoolingDown(offers []offer, now time.Time) []offer {
-	coolsDown := func(o *offer) bool { return o.stats.cooldownUntil.After(now) && !o.isHome }
-	if quickest(offers, coolsDown) == nil {
-		return offers
+func withoutCoolingDown(bids []bid, now time.Time) []bid {
+	coolsDown := func(b *bid) bool { return b.stats.cooldownUntil.After(now) && !b.isHome }
+	if quickest(bids, coolsDown) == nil {
+		return bids
 	}
 
-	servesAtOnce := func(o *offer) bool { return o.free && o.warm && !coolsDown(o) }
-	if quickest(offers, servesAtOnce) == nil {
-		return offers
+	servesAtOnce := func(b *bid) bool { return b.free && b.warm && !coolsDown(b) }
+	if quickest(bids, servesAtOnce) == nil {
+		return bids
 	}
-	return keepOffers(offers, func(o *offer) bool { return !coolsDown(o) })
+	return keepBids(bids, func(b *bid) bool { return !coolsDown(b) })
 }
 
 // engineWasFull learns from the engine's refusal of the request, and implements cluster.SlotTracker.Crowded. It returns the number of

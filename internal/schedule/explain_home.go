@@ -42,15 +42,15 @@ func (s *Scheduler) simulateTurn(asked *cluster.Claim, now time.Time) (*cluster.
 }
 
 // explainHome adds to an explanation the conversations that have affinity to the engine of its last candidate.
-func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Claim, now time.Time) {
-	h := o.stats.home
+func (s *Scheduler) explainHome(e *cluster.Explanation, b *bid, r *cluster.Claim, now time.Time) {
+	h := b.stats.home
 	bytesPerToken := cmp.Or(s.model(r.Key()).bytesPerToken, guessBytes)
 	candidate := &e.Candidates[len(e.Candidates)-1]
 	candidate.Learned.Keeps = int(h.size(now) / bytesPerToken)
-	if o.futureCost != 0 {
-		candidate.Later = durationText(o.futureCost)
+	if b.futureCost != 0 {
+		candidate.Later = durationText(b.futureCost)
 	}
-	if saved := o.restores; saved != nil {
+	if saved := b.restores; saved != nil {
 		candidate.Restores = fmt.Sprintf("about %d tokens from the persistent KV cache on %s, in %v",
 			int(float64(saved.Bytes)/bytesPerToken), s.view.NameOrID(saved.From), saved.Takes.Round(time.Millisecond))
 	}
@@ -84,13 +84,13 @@ func (s *Scheduler) explainHome(e *cluster.Explanation, o *offer, r *cluster.Cla
 	}
 }
 
-// whyHome says why a conversation stays or moves if it takes an offer.
-func whyHome(round *round, c *conversation, taken *offer) string {
+// whyHome says why a conversation stays or moves if it takes a bid.
+func whyHome(round *round, c *conversation, taken *bid) string {
 	if c.home == nil {
 		return ""
 	}
 
-	oldHome := quickest(round.eligible, func(o *offer) bool { return o.isHome })
+	oldHome := quickest(round.eligible, func(b *bid) bool { return b.isHome })
 	switch {
 	case taken.isHome && taken.restores != nil:
 		return "the session stays: its prompt is in the persistent KV cache"

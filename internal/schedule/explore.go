@@ -35,8 +35,8 @@ type exploration struct {
 	tries      int     // explorations since a request last chose the engine for its speed
 }
 
-// explore returns the offer whose engine is most overdue for a measurement, or best if none is due.
-func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best *offer) *offer {
+// explore returns the bid whose engine is most overdue for a measurement, or best if none is due.
+func (s *Scheduler) explore(round *round, r *cluster.Claim, bids []bid, best *bid) *bid {
 	isTooShortToTime := r.MaxTokens > 0 && r.MaxTokens < minTimedTokens
 	if isTooShortToTime || !best.state.factor.isKnown() {
 		return best
@@ -44,17 +44,17 @@ func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best
 
 	taken := best
 	mostOverdue := 1.0
-	for i := range offers {
-		o := &offers[i]
-		if o == best || !o.mayBeExplored(best, round.now) {
+	for i := range bids {
+		b := &bids[i]
+		if b == best || !b.mayBeExplored(best, round.now) {
 			continue
 		}
-		if s.loadsInBackground(r) && o.isLeftToProbes(best, round.now) {
+		if s.loadsInBackground(r) && b.isLeftToProbes(best, round.now) {
 			continue
 		}
-		if overdue := o.stats.untriedFor / o.dueAfter(round, best); overdue > mostOverdue {
+		if overdue := b.stats.untriedFor / b.dueAfter(round, best); overdue > mostOverdue {
 			mostOverdue = overdue
-			taken = o
+			taken = b
 		}
 	}
 
@@ -65,12 +65,12 @@ func (s *Scheduler) explore(round *round, r *cluster.Claim, offers []offer, best
 	return taken
 }
 
-// dueAfter returns the value of untriedFor at which the request should take this offer instead of the best one.
+// dueAfter returns the value of untriedFor at which the request should take this bid instead of the best one.
 // It is the sum of two prices: one for the engine's lower speed, and one for any other delay, such as a load.
-func (o *offer) dueAfter(round *round, best *offer) float64 {
-	request := work{processed: float64(o.promptTokens), generated: o.responseTokens}
-	slowerBy := max(request.at(o.speed)-request.at(best.speed), 0)
-	otherDelay := o.total() - best.total() - slowerBy
+func (b *bid) dueAfter(round *round, best *bid) float64 {
+	request := work{processed: float64(b.promptTokens), generated: b.responseTokens}
+	slowerBy := max(request.at(b.speed)-request.at(best.speed), 0)
+	otherDelay := b.total() - best.total() - slowerBy
 	forDelay := priceOfDelay(otherDelay, round.peers.known)
 
 	// The other engines share one budget. A measured engine counts as at least one response slower, because equal engines would otherwise
@@ -78,19 +78,19 @@ func (o *offer) dueAfter(round *round, best *offer) float64 {
 	response := request.at(best.speed)
 	others := float64(len(round.eligible) - 1)
 	loss := min(slowerBy*others, response)
-	isMeasured := o.state.factor.isKnown()
+	isMeasured := b.state.factor.isKnown()
 	if isMeasured {
 		loss = max(slowerBy, response) * others
 	}
 	due := forDelay + slowerMultiple*loss
 
 	// An Ollama may be limited to one model, so any load may evict the model that its owner uses. A few quick responses are not worth that.
-	mayEvictOwnersModel := o.Spare == cluster.NeededByOwner && !o.warm
+	mayEvictOwnersModel := b.Spare == cluster.NeededByOwner && !b.warm
 	if isMeasured || best.isHome || mayEvictOwnersModel {
 		due = max(due, leastInterval)
 	}
 
-	backoff := math.Pow(backoffFactor, float64(min(o.stats.tries, maxBackoffs)))
+	backoff := math.Pow(backoffFactor, float64(min(b.stats.tries, maxBackoffs)))
 	return backoff * due
 }
 
@@ -108,64 +108,64 @@ func priceOfDelay(seconds float64, measuredEngines int) float64 {
 }
 
 // mayBeExplored reports whether an engine could be faster than the best one, and a request would disturb nobody there.
-func (o *offer) mayBeExplored(best *offer, now time.Time) bool {
-	mayHaveGPU := o.hidesHardware() && !o.state.factor.isKnown()
-	runsMoreOnCPU := o.onCPU > best.onCPU && !mayHaveGPU
-	if !o.isIdle() || runsMoreOnCPU {
+func (b *bid) mayBeExplored(best *bid, now time.Time) bool {
+	mayHaveGPU := b.hidesHardware() && !b.state.factor.isKnown()
+	runsMoreOnCPU := b.onCPU > best.onCPU && !mayHaveGPU
+	if !b.isIdle() || runsMoreOnCPU {
 		return false
 	}
 
 	isWanted := func(victim *modelStats) bool { return victim.pinned || now.Sub(victim.usedAt) < keepAlive }
-	return !o.disturbs && !slices.ContainsFunc(o.victims, isWanted) && !o.burdensOwner(now)
+	return !b.disturbs && !slices.ContainsFunc(b.victims, isWanted) && !b.burdensOwner(now)
 }
 
 // hidesHardware reports whether the engine's node cannot see its machine, as with a container that has a network of its own. Such an engine
 // seems to have no GPU until it has loaded a model.
-func (o *offer) hidesHardware() bool {
-	room := o.Machine().Room
-	return room != nil && room.All.Total == 0 && o.stats.loaded == nil
+func (b *bid) hidesHardware() bool {
+	room := b.Machine().Room
+	return room != nil && room.All.Total == 0 && b.stats.loaded == nil
 }
 
 // burdensOwner reports whether a request would drain a battery, or need memory that the owner's model or game has.
-func (o *offer) burdensOwner(now time.Time) bool {
-	if o.Node.OnBattery {
+func (b *bid) burdensOwner(now time.Time) bool {
+	if b.Node.OnBattery {
 		return true
 	}
-	if o.warm {
+	if b.warm {
 		return false
 	}
 
 	// Ollama keeps only so many models on a GPU, unless its owner has changed that.
 	const usualMaxLoaded = 3
-	victims, _ := o.state.victims(o.stats, o.Machine(), now)
-	evicts := len(victims) > 0 || len(o.Loaded) >= usualMaxLoaded
-	if evicts && o.Spare == cluster.NeededByOwner {
+	victims, _ := b.state.victims(b.stats, b.Machine(), now)
+	evicts := len(victims) > 0 || len(b.Loaded) >= usualMaxLoaded
+	if evicts && b.Spare == cluster.NeededByOwner {
 		return true
 	}
-	return !o.fitsInFreeMemory(victims...)
+	return !b.fitsInFreeMemory(victims...)
 }
 
-// detour returns a Detour if a request takes the offer only because the engine's speed is in doubt, and "" otherwise. After a detour,
+// detour returns a Detour if a request takes the bid only because the engine's speed is in doubt, and "" otherwise. After a detour,
 // the engine's node undoes what the request has done to other models.
 //
 // A request to an unknown engine that was guessed to be the fastest is a detour too, provided that another engine could have served it
 // without an eviction.
-func (o *offer) detour(round *round) cluster.Detour {
-	if !o.explores && o.state.factor.isKnown() {
+func (b *bid) detour(round *round) cluster.Detour {
+	if !b.explores && b.state.factor.isKnown() {
 		return ""
 	}
 
 	var detour cluster.Detour
 	for i := range round.eligible {
 		other := &round.eligible[i]
-		if other.state == o.state {
+		if other.state == b.state {
 			continue
 		}
 		if other.warm && other.stats.pinned {
 			return cluster.ExploresBesidePin
 		}
 		isEmpty := len(other.Loaded) == 0
-		if o.explores || other.warm || isEmpty {
+		if b.explores || other.warm || isEmpty {
 			detour = cluster.Explores
 		}
 	}
@@ -173,15 +173,15 @@ func (o *offer) detour(round *round) cluster.Detour {
 }
 
 // noteChoice counts an exploration when it begins, because its response may fail or show no speed.
-func (o *offer) noteChoice() {
-	if !o.explores {
-		o.stats.tries = 0
+func (b *bid) noteChoice() {
+	if !b.explores {
+		b.stats.tries = 0
 		return
 	}
 
 	// An unknown engine gets a second request soon, because a response that includes a load may show no speed.
-	o.stats.tries++
-	if o.state.factor.isKnown() || o.stats.tries > 1 {
-		o.stats.untriedFor = 0
+	b.stats.tries++
+	if b.state.factor.isKnown() || b.stats.tries > 1 {
+		b.stats.untriedFor = 0
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// A fallback provider makes no offer, however fast it may be. A request goes there in two cases only:
+// A fallback provider makes no bid, however fast it may be. A request goes there in two cases only:
 //
 //  1. No own engine, which means no engine of the cluster itself, can serve it: see fallBackIfAlone.
 //  2. Its wait for a slot of an own engine exceeds the provider's maximum wait: see fallBackIfBusy.
@@ -103,27 +103,27 @@ func (s *Scheduler) grantFallback(w *waiter, lease *cluster.Lease) {
 
 // fallBackIfAlone returns a lease of a fallback provider if no own engine can serve the request.
 //
-// offers are those of the own engines, and later says that another engine may be able to serve the request soon. It returns both with
-// corrections: a model that only fallback providers have gets no offers, and later also becomes true if the request may wait for room
+// bids are those of the own engines, and later says that another engine may be able to serve the request soon. It returns both with
+// corrections: a model that only fallback providers have gets no bids, and later also becomes true if the request may wait for room
 // at a provider, or for an own engine's list of models.
 func (s *Scheduler) fallBackIfAlone(
-	round *round, r *cluster.Claim, tried []cluster.EngineID, offers []offer, later bool,
-) (*cluster.Lease, []offer, bool) {
+	round *round, r *cluster.Claim, tried []cluster.EngineID, bids []bid, later bool,
+) (*cluster.Lease, []bid, bool) {
 	if r.FallbackPolicy < cluster.FallBackIfAlone || len(round.view.InFallbacks(r.Key())) == 0 {
-		return nil, offers, later
+		return nil, bids, later
 	}
 	if onlyInFallbacks(round.view, r) {
-		offers = nil
+		bids = nil
 	}
 	if r.Purpose == cluster.ForHedge {
-		return nil, offers, later
+		return nil, bids, later
 	}
 
 	lease, full := s.leaseFirstFallback(round, r, tried, func(fallback *cluster.Fallback) string {
 		later = later || s.awaitsList(round, r, fallback)
 		return s.whyAlone(round, r, tried, fallback)
 	})
-	return lease, offers, later || full
+	return lease, bids, later || full
 }
 
 // onlyInFallbacks reports whether the request may use fallback providers, and only they have its model.
@@ -182,7 +182,7 @@ func isUnlisted(t cluster.Target) bool {
 	if len(t.Models) > 0 {
 		return false
 	}
-	return servesSoon(t) || t.Engine.Condition == cluster.EngineSilent
+	return t.IsStarting() || t.Engine.Condition == cluster.EngineSilent
 }
 
 // isDown reports whether a request cannot count on an own replica. failed says that the request has already tried it.
@@ -195,7 +195,7 @@ func (s *Scheduler) isDown(round *round, replica cluster.Replica, r *cluster.Cla
 	}
 
 	canBeWoken := replica.Node.Wakeable() && replica.Node.State == cluster.Active
-	if canBeWoken || servesSoon(replica.Target) {
+	if canBeWoken || replica.IsStarting() {
 		// A request can wait for the engine to start, unless it has failed there and a client is already reading its response.
 		return failed && r.Purpose == cluster.ForTakeover
 	}

@@ -9,10 +9,10 @@ import (
 
 // allowOverflow lets a request still fall back after it was sent to an engine whose slots are all taken, because its wait goes on
 // inside that engine. It sets the lease's Overflow.
-func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, r *cluster.Claim) {
+func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, b *bid, r *cluster.Claim) {
 	fallbacks := round.view.InFallbacks(r.Key())
 	mayFallBack := len(fallbacks) > 0 && r.FallbackPolicy != cluster.NeverFallBack
-	waitsForSlot := o.busy >= o.limit && !r.Loads && r.Waits()
+	waitsForSlot := b.busy >= b.limit && !r.Loads && r.Waits()
 	if !mayFallBack || !waitsForSlot {
 		return
 	}
@@ -25,10 +25,10 @@ func (s *Scheduler) allowOverflow(round *round, lease *cluster.Lease, o *offer, 
 		limit = min(limit, s.maxWait(replica.Engine.Fallback))
 	}
 	after := limit - round.now.Sub(asked.Queued)
-	lease.Overflow = &overflow{s: s, asked: asked, engine: o.state, stats: o.stats, slots: o.limit, sentAt: round.now, after: after}
+	lease.Overflow = &overflow{s: s, asked: asked, engine: b.state, stats: b.stats, slots: b.limit, sentAt: round.now, after: after}
 }
 
-// overflow implements cluster.Overflow. It has copies of what it needs from the offer, which is no longer valid when it is called.
+// overflow implements cluster.Overflow. It has copies of what it needs from the bid, which is no longer valid when it is called.
 type overflow struct {
 	s      *Scheduler
 	asked  cluster.Claim

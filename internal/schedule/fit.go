@@ -21,10 +21,10 @@ const (
 	noWeight    = "its weight is 0"
 )
 
-// holderOffers appends an offer for each holder of the model that can serve the request now. The offers have no estimated times yet.
+// holderBids appends a bid for each holder of the model that can serve the request now. The bids have no estimated times yet.
 // It collects the holders that may be asleep in round.sleepers. later reports that another holder may be able to serve the request soon.
-func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tried []cluster.EngineID) (_ []offer, later bool) {
-	// This outweighs all that newOffer adds to a rank.
+func (s *Scheduler) holderBids(all []bid, round *round, r *cluster.Claim, tried []cluster.EngineID) (_ []bid, later bool) {
+	// This outweighs all that newBid adds to a rank.
 	const failingPenalty = 8
 
 	holders := round.view.Holders(r.Key())
@@ -47,15 +47,15 @@ func (s *Scheduler) holderOffers(all []offer, round *round, r *cluster.Claim, tr
 
 			switch s.whyUnfit(replica, r, tried, meant) {
 			case "":
-				o := s.newOffer(round, replica, r)
+				b := s.newBid(round, replica, r)
 				if isRetry && saysItFails(replica.Target, r.Key()) {
 					// Only first attempts find out whether the model works there again.
-					o.rank -= failingPenalty
+					b.rank -= failingPenalty
 				}
-				all = append(all, o)
-				hasHolder = hasHolder || o.isResponsive()
+				all = append(all, b)
+				hasHolder = hasHolder || b.isResponsive()
 			case notServing:
-				later = later || servesSoon(replica.Target)
+				later = later || replica.IsStarting()
 				holderIsComing = holderIsComing || isComing(replica.Target)
 				n := replica.Node
 				maySleep := n.Sleep != nil && n.Condition == cluster.Dead && n.State == cluster.Active
@@ -93,7 +93,7 @@ func isComing(t cluster.Target) bool {
 	if t.Node.Wakeable() {
 		return true
 	}
-	return servesSoon(t) && (t.Engine.Cause == cluster.CauseStarting || t.Engine.Cause == cluster.CauseNotAsked)
+	return t.IsStarting() && (t.Engine.Cause == cluster.CauseStarting || t.Engine.Cause == cluster.CauseNotAsked)
 }
 
 // whyUnfit returns the reason why a replica cannot serve the request, or "". Another version that may stand in counts as fit.
@@ -140,8 +140,8 @@ func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bo
 		needed = min(needed, s.model(r.Key()).likelyTokens(r))
 	}
 
-	o := offer{Target: replica.Target, model: replica.Model, stats: s.engineState(replica.ID()).statsOf(r.Key())}
-	context := cmp.Or(windowOf(&o, r, time.Now()).tokens, o.stats.defaultCtx)
+	b := bid{Target: replica.Target, model: replica.Model, stats: s.engineState(replica.ID()).statsOf(r.Key())}
+	context := cmp.Or(windowOf(&b, r, time.Now()).tokens, b.stats.defaultCtx)
 	return context > 0 && context < needed
 }
 
@@ -153,11 +153,6 @@ func hasLabels(n *cluster.Node, labels map[string]string) bool {
 		}
 	}
 	return true
-}
-
-// servesSoon reports whether the engine is starting.
-func servesSoon(t cluster.Target) bool {
-	return t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineStarting
 }
 
 // sameRunner reports whether the loaded model can serve the request as it is. context is its context length, and defaultContext the

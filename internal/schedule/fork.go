@@ -40,16 +40,16 @@ func (all *conversations) noteShared(c *conversation, prompt chain, now time.Tim
 // letsForkPass reports whether a fork should go on waiting for an engine that has dropped its prompt, because the engine still has
 // the prompt of another waiting fork. If more forks take turns than the KV cache holds, each evicts the prompt of the next one.
 // Only forks of one conversation pass each other, so no other caller waits longer.
-func (s *Scheduler) letsForkPass(c *conversation, o *offer, now time.Time) bool {
-	if c.family == 0 || o.lostBytes == 0 {
+func (s *Scheduler) letsForkPass(c *conversation, b *bid, now time.Time) bool {
+	if c.family == 0 || b.lostBytes == 0 {
 		return false
 	}
-	hasWaitedEnough := now.Sub(c.changedAt).Seconds() > yieldsFor*o.generation
+	hasWaitedEnough := now.Sub(c.changedAt).Seconds() > yieldsFor*b.generation
 	if hasWaitedEnough {
 		return false
 	}
 
-	h := o.stats.home
+	h := b.stats.home
 	isCachedSibling := func(w *waiter) bool {
 		other := s.conversations.byID[w.r.Conversation]
 		if other == nil || other == c {

@@ -13,7 +13,7 @@ func generatesGarbage(t cluster.Target, r *cluster.Claim) bool {
 }
 
 // wouldSpoil reports whether a faulty engine would replace or continue another engine's response with garbage. A low rank does not
-// prevent that, because the other engine makes no offer.
+// prevent that, because the other engine makes no bid.
 func wouldSpoil(t cluster.Target, r *cluster.Claim) bool {
 	garbage, onlyHere := t.GeneratesGarbage(r.Key())
 	if r.Purpose == cluster.ForHedge {

@@ -10,7 +10,7 @@ import (
 // This file implements session affinity. A conversation's home is the engine that holds its KV cache.
 //
 // A turn does not simply go where its own response would be complete first. That engine may have to process the whole prompt,
-// keep others waiting meanwhile, and evict their prompts from its cache. So an offer also counts what the conversation costs all
+// keep others waiting meanwhile, and evict their prompts from its cache. So a bid also counts what the conversation costs all
 // of the engine's conversations in their next turns.
 
 const (
@@ -71,7 +71,7 @@ type pace struct {
 	cacheSize  float64 // the size of the KV cache, in bytes of prompts; 0 means unknown
 }
 
-// affinity is the part of an offer that only turns of conversations have.
+// affinity is the part of a bid that only turns of conversations have.
 type affinity struct {
 	isHome      bool    // the conversation has affinity to this engine
 	becomesHome bool    // it is chosen as the home, so the node must not refuse the request for lack of a slot
@@ -80,24 +80,24 @@ type affinity struct {
 	futureCost  float64 // seconds that this conversation adds to the next turns of all conversations there, its own included
 }
 
-// cost is the time that an offer costs this request and the next turns of all conversations.
-func (o *offer) cost() float64 { return o.total() + o.futureCost }
+// cost is the time that a bid costs this request and the next turns of all conversations.
+func (b *bid) cost() float64 { return b.total() + b.futureCost }
 
-// estimateAffinity adds to an offer what the next turns will cost if its engine is the conversation's home.
-func (s *Scheduler) estimateAffinity(round *round, o *offer, c *conversation, at pace) {
+// estimateAffinity adds to a bid what the next turns will cost if its engine is the conversation's home.
+func (s *Scheduler) estimateAffinity(round *round, b *bid, c *conversation, at pace) {
 	const (
 		overfullAbove = 0.5  // share of turns that miss the cache
 		leastResponse = 1e-3 // seconds; avoids a division by zero
 	)
 
-	h := o.stats.home
-	o.isHome = c.home == h
+	h := b.stats.home
+	b.isHome = c.home == h
 	if !s.needsHome(c, round.now) {
 		return
 	}
 
 	at.cacheSize = h.size(round.now)
-	at.contention = o.state.contention
+	at.contention = b.state.contention
 	tenants := make([]tenant, 0, 16)
 	othersWeight := 0.0
 	for _, other := range h.residents {
@@ -118,17 +118,17 @@ func (s *Scheduler) estimateAffinity(round *round, o *offer, c *conversation, at
 	tenants = append(tenants, tenant{conversation: c, weight: 1})
 	with, misses := at.turnTimes(tenants)
 
-	o.overfull = misses > overfullAbove
+	b.overfull = misses > overfullAbove
 
 	// The other conversations wait during this turn's prefill, and a long prefill within a conversation counts extra.
-	delay := o.idlePrefill * othersWeight
+	delay := b.idlePrefill * othersWeight
 	if c.turns > 1 {
-		delay += o.idlePrefill * o.idlePrefill / (longPrefill * max(at.response, leastResponse))
+		delay += b.idlePrefill * b.idlePrefill / (longPrefill * max(at.response, leastResponse))
 	}
 
 	// Many conversations are short, so one is expected to go on for only twice the turns that it has had.
 	turns := float64(min(2*c.turns, horizon)) * c.activity()
-	o.futureCost = turns*(with-without) + delay
+	b.futureCost = turns*(with-without) + delay
 }
 
 // turnTimes returns the sum of the seconds that one turn of each tenant takes, including their waits for each other. misses is the
@@ -177,15 +177,15 @@ func (at pace) turnTimes(tenants []tenant) (sum, misses float64) {
 	return sum, misses
 }
 
-// chooseHome returns the offer that a turn of a conversation should take now, or nil if it should wait. decided is false if
+// chooseHome returns the bid that a turn of a conversation should take now, or nil if it should wait. decided is false if
 // session affinity does not apply, and the turn should be routed like a single request.
-func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, offers []offer) (taken *offer, decided bool) {
+func (s *Scheduler) chooseHome(round *round, r *cluster.Claim, bids []bid) (taken *bid, decided bool) {
 	c := s.conversationOf(round, r)
 	if !r.Waits() || !s.needsHome(c, round.now) {
 		return nil, false
 	}
 
-	best := s.invest(round, r, offers, cheapest(offers, round.now))
+	best := s.invest(round, r, bids, cheapest(bids, round.now))
 	if best.free && s.letsForkPass(c, best, round.now) {
 		return nil, true
 	}
@@ -205,9 +205,9 @@ func (s *Scheduler) needsHome(c *conversation, now time.Time) bool {
 
 // mayQueue reports whether a turn should wait inside an engine that other gateways use too. Each gateway may have one such turn there.
 // Otherwise the gateway that hears of a free slot first would always get it.
-func (o *offer) mayQueue(round *round) bool {
-	shared := o.state.foreign > 0
-	for _, a := range o.state.running {
+func (b *bid) mayQueue(round *round) bool {
+	shared := b.state.foreign > 0
+	for _, a := range b.state.running {
 		ownIsWaiting := !a.foreign && a.beganAt.IsZero()
 		if ownIsWaiting {
 			return false
@@ -215,38 +215,38 @@ func (o *offer) mayQueue(round *round) bool {
 		shared = shared || a.foreign
 	}
 
-	acceptsMore := o.warm && !o.crowded && !o.yields
-	return shared && acceptsMore && round.heldSlots[o.stats] == 0
+	acceptsMore := b.warm && !b.crowded && !b.yields
+	return shared && acceptsMore && round.heldSlots[b.stats] == 0
 }
 
-// cheapest returns the offer with the lowest cost. If the conversation's home has made an offer, the conversation moves neither
+// cheapest returns the bid with the lowest cost. If the conversation's home has made a bid, the conversation moves neither
 // to a busy engine of unknown speed, nor for a small gain that depends on a KV cache file.
-func cheapest(offers []offer, now time.Time) (best *offer) {
-	home := quickest(offers, func(o *offer) bool { return o.isHome })
-	for i := range offers {
-		o := &offers[i]
-		leavesHome := home != nil && !o.isHome
-		if leavesHome && (o.isBusyAndUnmeasured(now) || o.isNeedlessMove(home)) {
+func cheapest(bids []bid, now time.Time) (best *bid) {
+	home := quickest(bids, func(b *bid) bool { return b.isHome })
+	for i := range bids {
+		b := &bids[i]
+		leavesHome := home != nil && !b.isHome
+		if leavesHome && (b.isBusyAndUnmeasured(now) || b.isNeedlessMove(home)) {
 			continue
 		}
-		if best == nil || o.cost() < best.cost() {
-			best = o
+		if best == nil || b.cost() < best.cost() {
+			best = b
 		}
 	}
 	return best
 }
 
-// isNeedlessMove reports whether an offer would restore a KV cache file for a small gain, although the home could respond at once.
+// isNeedlessMove reports whether a bid would restore a KV cache file for a small gain, although the home could respond at once.
 // Such a file makes a move seem nearly free, and the measured speeds of equal machines always differ a little.
-func (o *offer) isNeedlessMove(home *offer) bool {
+func (b *bid) isNeedlessMove(home *bid) bool {
 	const leastGain = 0.25
 	homeIsReady := home.free && home.warm
-	return o.restores != nil && homeIsReady && o.cost() > (1-leastGain)*home.cost()
+	return b.restores != nil && homeIsReady && b.cost() > (1-leastGain)*home.cost()
 }
 
 // isBusyAndUnmeasured reports whether an engine is busy, and no gateway knows its prefill speed yet. It may need minutes for a prompt.
-func (o *offer) isBusyAndUnmeasured(now time.Time) bool {
-	return o.busy > 0 && o.stats.measured(now).prefill == 0
+func (b *bid) isBusyAndUnmeasured(now time.Time) bool {
+	return b.busy > 0 && b.stats.measured(now).prefill == 0
 }
 
 // conversationOf returns the request's conversation, or nil.
@@ -258,14 +258,14 @@ func (s *Scheduler) conversationOf(round *round, r *cluster.Claim) *conversation
 }
 
 // assignHome makes the engine of an attempt the home of its conversation.
-func (s *Scheduler) assignHome(round *round, a *attempt, o *offer) {
+func (s *Scheduler) assignHome(round *round, a *attempt, b *bid) {
 	c := s.conversations.byID[a.r.Conversation]
 	if c == nil {
 		return
 	}
 
-	h := o.stats.home
-	a.turn = turn{conversation: c, number: c.turns, slots: o.limit, cachedBytes: o.cachedBytes, lostBytes: o.lostBytes}
+	h := b.stats.home
+	a.turn = turn{conversation: c, number: c.turns, slots: b.limit, cachedBytes: b.cachedBytes, lostBytes: b.lostBytes}
 	c.requests++
 
 	// A hedge does not move the conversation, because the first attempt may still win.
@@ -280,9 +280,9 @@ func (s *Scheduler) assignHome(round *round, a *attempt, o *offer) {
 		}
 	}
 
-	c.why = whyHome(round, c, o)
-	h.name = o.Name()
-	c.cached = o.cachedBytes
+	c.why = whyHome(round, c, b)
+	h.name = b.Name()
+	c.cached = b.cachedBytes
 	c.moveTo(h)
 	s.conversations.queueNote(c, round.now)
 }

@@ -27,6 +27,8 @@ type kvCache struct {
 
 	// doubts grows each time that the engine reports an implausible number of cached tokens, and falls to -1 with plausible ones.
 	doubts int
+	// skippedGuesses counts the responses from which no speed was learned, because they may have hit the cache or missed it.
+	skippedGuesses int
 }
 
 // cacheEntry is the last prompt of a conversation in an engine.

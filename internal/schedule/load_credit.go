@@ -12,7 +12,7 @@ import (
 // The best engine for one request is not always the best for those that follow. So an engine that is passed over earns credit,
 // in seconds, and loads the model once that credit repays the load. This is the ski rental rule (Karlin et al., 1988).
 //
-// An offer estimates how one engine would serve a request. It is warm if that engine has the model loaded.
+// A bid estimates how one engine would serve a request. It is warm if that engine has the model loaded.
 
 // followers is the number of requests that are expected to follow one that finds its model loaded nowhere.
 const followers = 4
@@ -33,9 +33,9 @@ func (c *credit) earn(seconds float64, now time.Time) {
 	}
 }
 
-// earnCredit updates the credit of all engines after a request has taken an offer. An engine without the model loaded earns the
+// earnCredit updates the credit of all engines after a request has taken a bid. An engine without the model loaded earns the
 // time that it would have saved. The chosen engine earns the time that it saves over the next best one.
-func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
+func (round *round) earnCredit(taken *bid, r *cluster.Claim) {
 	// Guessed speeds justify no load.
 	if round.peers.measured == 0 {
 		return
@@ -50,18 +50,18 @@ func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
 	loadMeetsDemand := !taken.warm && (taken.investReason != "" || taken.eviction == 0)
 	nextBest := math.Inf(1)
 	for i := range round.eligible {
-		o := &round.eligible[i]
-		if o.stats == taken.stats {
+		b := &round.eligible[i]
+		if b.stats == taken.stats {
 			continue
 		}
-		nextBest = min(nextBest, o.recurring())
-		if o.warm {
+		nextBest = min(nextBest, b.recurring())
+		if b.warm {
 			continue
 		}
 		if loadMeetsDemand {
-			o.stats.worth = 0
+			b.stats.worth = 0
 		} else {
-			o.stats.earn(took-o.onceLoaded(), now)
+			b.stats.earn(took-b.onceLoaded(), now)
 		}
 	}
 
@@ -70,9 +70,9 @@ func (round *round) earnCredit(taken *offer, r *cluster.Claim) {
 	taken.stats.earn(min(saved, coldResponse), now)
 }
 
-// invest looks for an offer that costs more than best now, but saves the next requests more than that difference. It returns
+// invest looks for a bid that costs more than best now, but saves the next requests more than that difference. It returns
 // the one with the largest gain, or best if there is none.
-func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best *offer) *offer {
+func (s *Scheduler) invest(round *round, r *cluster.Claim, bids []bid, best *bid) *bid {
 	isOrdinary := !r.Loads && !r.Unloads && !r.Piece
 	if r.Purpose != cluster.ForFirstAttempt || !isOrdinary || r.Priority > cluster.Normal {
 		return best
@@ -81,67 +81,67 @@ func (s *Scheduler) invest(round *round, r *cluster.Claim, offers []offer, best 
 	prefersBackgroundLoad := best.warm && best.free && s.loadsInBackground(r)
 	taken := best
 	largestGain := 0.0
-	for i := range offers {
-		o := &offers[i]
-		mustWait := !o.free || o.wait > 0
-		disturbsMore := o.disturbs && !best.disturbs
-		if o == best || mustWait || disturbsMore {
+	for i := range bids {
+		b := &bids[i]
+		mustWait := !b.free || b.wait > 0
+		disturbsMore := b.disturbs && !best.disturbs
+		if b == best || mustWait || disturbsMore {
 			continue
 		}
 
 		// No client has to invest if the model is loaded already, or a background load can bring it in.
 		if prefersBackgroundLoad {
-			needsNoClient := o.warm || (o.takesBackgroundWork(round.now) && !o.state.refusedLoad())
+			needsNoClient := b.warm || (b.takesBackgroundWork(round.now) && !b.state.refusedLoad())
 			if needsNoClient {
 				continue
 			}
 		}
 
 		// The engine's credit counts up to the cost of the load. If the model must be loaded somewhere anyway, the expected followers
-		// count instead, unless the offer's cost already includes the next turns of a conversation.
-		saves := min(o.repaid, o.load+o.eviction)
+		// count instead, unless the bid's cost already includes the next turns of a conversation.
+		saves := min(b.repaid, b.load+b.eviction)
 		loadedNowhere := round.peers.loaded == 0
-		if loadedNowhere && o.futureCost == 0 {
-			saves = followers * (best.recurring() - o.recurring())
+		if loadedNowhere && b.futureCost == 0 {
+			saves = followers * (best.recurring() - b.recurring())
 		}
 
-		gain := best.cost() - o.cost() + saves
+		gain := best.cost() - b.cost() + saves
 		if saves > 0 && gain > largestGain {
 			largestGain = gain
-			taken = o
-			o.investReason = "loading the model here will speed up the next requests"
+			taken = b
+			b.investReason = "loading the model here will speed up the next requests"
 		}
 	}
 
 	if taken == best {
-		return s.explore(round, r, offers, best)
+		return s.explore(round, r, bids, best)
 	}
 	return taken
 }
 
 // amortizePrefix charges a faster engine only a share of the prefill for a prefix that another engine has cached, because the next
 // requests will begin with that prefix too. Otherwise a long system prompt would tie them all to the engine that got it first.
-func amortizePrefix(offers []offer, r *cluster.Claim) {
+func amortizePrefix(bids []bid, r *cluster.Claim) {
 	// The next requests are charged this share of the prefix's prefill.
 	const followersShare = 1 - 1.0/horizon
 
-	mostCached := slices.MaxFunc(offers, func(a, b offer) int { return a.cachedBytes - b.cachedBytes })
-	for i := range offers {
-		o := &offers[i]
-		generatesFaster := o.generation < clearlyFaster*mostCached.generation
+	mostCached := slices.MaxFunc(bids, func(a, b bid) int { return a.cachedBytes - b.cachedBytes })
+	for i := range bids {
+		b := &bids[i]
+		generatesFaster := b.generation < clearlyFaster*mostCached.generation
 		if generatesFaster {
-			prefixShare := float64(mostCached.cachedBytes-o.cachedBytes) / float64(max(r.PromptBytes-o.cachedBytes, 1))
-			o.prefill *= 1 - min(prefixShare, 1)*followersShare
+			prefixShare := float64(mostCached.cachedBytes-b.cachedBytes) / float64(max(r.PromptBytes-b.cachedBytes, 1))
+			b.prefill *= 1 - min(prefixShare, 1)*followersShare
 		}
 	}
 }
 
 // onceLoaded is total without the load and its evictions.
-func (o *offer) onceLoaded() float64 { return o.total() - o.load - o.eviction - o.blocked }
+func (b *bid) onceLoaded() float64 { return b.total() - b.load - b.eviction - b.blocked }
 
 // recurring is the part of total that the next requests will pay too. It includes the load up to the cost of its evictions,
 // because evicted models that come back evict this one in turn.
-func (o *offer) recurring() float64 { return o.onceLoaded() + min(o.load, o.eviction) }
+func (b *bid) recurring() float64 { return b.onceLoaded() + min(b.load, b.eviction) }
 
 // noteDemand records a request for the model.
 func (m *model) noteDemand(now time.Time) {

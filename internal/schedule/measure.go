@@ -59,20 +59,26 @@ func (s *Scheduler) learn(a *attempt, outcome cluster.Outcome, now time.Time) {
 
 	// The rest is learned from the work before the first byte of the response.
 	first := work{processed: a.processedTokens(outcome, now), took: outcome.First.Seconds()}
+	workIsKnown := stats.home.skippedGuesses >= maxSkippedGuesses || !a.hidesCacheUse(outcome, now)
+	if !workIsKnown {
+		stats.home.skippedGuesses++
+	}
 	didNotWait := a.startedAtOnce(now) && !a.loading
 	engineReportsTimes := outcome.Prefill > 0 || outcome.Eval > 0
 	isNonStreaming := output.took == 0
 	switch {
 	case engineReportsTimes:
 		a.learnDelay((elapsed - outcome.Prefill - outcome.Eval).Seconds(), now)
-		a.learnPrefill(first.processed, outcome.Prefill.Seconds())
+		if workIsKnown {
+			a.learnPrefill(first.processed, outcome.Prefill.Seconds())
+		}
 	case isNonStreaming:
 		first.generated = output.generated
 		first.took = elapsed.Seconds()
-		if didNotWait {
+		if didNotWait && workIsKnown {
 			a.learnSpeed(first, a.meanRequests(now), now)
 		}
-	case didNotWait:
+	case didNotWait && workIsKnown:
 		a.learnFromFirstToken(first, now)
 	}
 

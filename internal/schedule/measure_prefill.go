@@ -20,6 +20,9 @@ const (
 	minPartialPrefill = 256
 	// maxDoubts is the value of kvCache.doubts above which an engine's count of cached tokens is ignored. Implausible counts raise it.
 	maxDoubts = 2
+	// maxSkippedGuesses is how many samples are skipped because of hidesCacheUse. Without a bound, an engine that never counts its cached
+	// tokens would never be measured by requests that all have one system prompt.
+	maxSkippedGuesses = 4
 	// nearlyWholePrompt is the share of a prompt whose prefill shows that the engine had nothing cached.
 	nearlyWholePrompt = 0.95
 )
@@ -31,6 +34,32 @@ type turn struct {
 	cachedBytes   int // the part of the prompt that the engine should have cached
 	lostBytes     int // the part of the prompt that the engine has processed before, but probably dropped
 	slots         int // the engine's concurrency limit
+}
+
+// hidesCacheUse reports whether the first sample of the engine's prefill speed would rest on a guess about its KV cache. Without a count
+// of cached tokens or a known speed, nothing tells a hit from a miss. A miss that is taken for a hit makes the engine seem many times as
+// slow as it is, and it then gets no request that would correct this.
+func (a *attempt) hidesCacheUse(outcome cluster.Outcome, now time.Time) bool {
+	h := a.stats.home
+	if h.hasUsableCount(outcome) || a.stats.measured(now).prefill > 0 {
+		return false
+	}
+
+	// If less than half of the prompt is in doubt, the error is at most a factor of two.
+	half := a.r.PromptBytes / 2
+	seemedCached := a.r.PromptBytes - (a.uncachedBytes - a.r.ImageBytes)
+	if max(seemedCached, a.turn.lostBytes) > half {
+		followsOwnTurn := a.turn.number > 1 && len(h.entries) > 0 && h.entries[0].id == a.turn.id
+		return !followsOwnTurn
+	}
+
+	// A request with the same prefix may have overtaken this one inside the engine, and turned its miss into a hit.
+	sharesPrefix := func(other []cluster.Prefix) bool {
+		n := commonPrefix(a.r.Prefix, other)
+		return n > 0 && n < len(a.r.Prefix) && other[n-1].Bytes > half
+	}
+	wasOvertaken := a.sawAnotherEnd() && a.firstEndAt.Before(cmp.Or(a.beganAt, now))
+	return wasOvertaken && slices.ContainsFunc(a.stats.prompts, sharesPrefix)
 }
 
 // processedTokens returns how many tokens of the prompt the engine has processed, 0 if that is unknown.
@@ -52,8 +81,7 @@ func (a *attempt) processedTokens(outcome cluster.Outcome, now time.Time) float6
 	h := a.stats.home
 	uncachedText := a.uncachedBytes - a.r.ImageBytes
 	expected := whole * float64(uncachedText+1) / float64(a.r.PromptBytes+1)
-	hasUsableCount := outcome.CachedTokens > 0 && h.doubts <= maxDoubts
-	if !hasUsableCount {
+	if !h.hasUsableCount(outcome) {
 		return a.likeliest(took, now, expected, whole)
 	}
 
@@ -64,6 +92,11 @@ func (a *attempt) processedTokens(outcome cluster.Outcome, now time.Time) float6
 		return 0
 	}
 	return max(reported, 0)
+}
+
+// hasUsableCount reports whether a response has a count of cached tokens, from an engine whose counts are not ignored.
+func (k *kvCache) hasUsableCount(outcome cluster.Outcome) bool {
+	return outcome.CachedTokens > 0 && k.doubts <= maxDoubts
 }
 
 // likeliest returns the number of tokens, among the candidates, that best explains a prefill time. If the time or the engine's

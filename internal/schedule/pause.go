@@ -14,7 +14,7 @@ import (
 //  3. The paused job waits at the head of the queue, but yields to higher priorities until Claim.YieldsUntil.
 
 const (
-	// pausePenalty is added to an offer that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
+	// pausePenalty is added to a bid that pauses a job, in seconds. So an idle engine is preferred, unless it is noticeably slower.
 	pausePenalty = 1.0
 	// followUpWait is how long a paused job leaves another model loaded after its response, for the request with a tool's result.
 	followUpWait = time.Second
@@ -45,49 +45,49 @@ func (engine *engineState) pausable(stats *modelStats) (jobs int) {
 	return jobs
 }
 
-// slotGroup returns the model whose requests compete for the offer's slots, or nil if all models share them.
-func (o *offer) slotGroup() *modelStats {
-	if o.Slots.Total > 0 {
+// slotGroup returns the model whose requests compete for the bid's slots, or nil if all models share them.
+func (b *bid) slotGroup() *modelStats {
+	if b.Slots.Total > 0 {
 		return nil
 	}
-	return o.stats
+	return b.stats
 }
 
 // slotsByPausing returns how many slots a request could get by pausing jobs, including those of other gateways.
-func (o *offer) slotsByPausing(r *cluster.Claim) int {
+func (b *bid) slotsByPausing(r *cluster.Claim) int {
 	if !pausesJobs(r) {
 		return 0
 	}
-	return o.state.pausable(o.slotGroup()) + min(o.state.foreignPausable, o.state.foreign)
+	return b.state.pausable(b.slotGroup()) + min(b.state.foreignPausable, b.state.foreign)
 }
 
-// keepsRunning reports whether a model that the offer's load would evict has requests that would not pause for this one.
-func (o *offer) keepsRunning(victim *modelStats, r *cluster.Claim) bool {
+// keepsRunning reports whether a model that the bid's load would evict has requests that would not pause for this one.
+func (b *bid) keepsRunning(victim *modelStats, r *cluster.Claim) bool {
 	if !pausesJobs(r) {
-		return victim.busy > 0 || o.state.foreign > 0
+		return victim.busy > 0 || b.state.foreign > 0
 	}
-	return victim.busy > o.state.pausable(victim) || o.state.foreign > o.state.foreignPausable
+	return victim.busy > b.state.pausable(victim) || b.state.foreign > b.state.foreignPausable
 }
 
-// pauseJobs pauses the jobs that are in the way of a request that takes this offer: all jobs whose model it evicts, and as many
+// pauseJobs pauses the jobs that are in the way of a request that takes this bid: all jobs whose model it evicts, and as many
 // others as it needs to get a slot. The engine's own node does the same for the jobs of other gateways.
-func (o *offer) pauseJobs(r *cluster.Claim) {
+func (b *bid) pauseJobs(r *cluster.Claim) {
 	if !pausesJobs(r) {
 		return
 	}
 
 	// The newest jobs come first, because they have the least to lose.
-	missingSlots := o.busy + 1 - o.limit
+	missingSlots := b.busy + 1 - b.limit
 	var pausableNow, pausableLater []*attempt
-	for _, a := range slices.Backward(o.state.running) {
+	for _, a := range slices.Backward(b.state.running) {
 		if a.r.Pauser == nil {
 			continue
 		}
-		if !a.pausing && slices.Contains(o.victims, a.stats) {
+		if !a.pausing && slices.Contains(b.victims, a.stats) {
 			a.pause()
 		}
 
-		competes := o.slotGroup() == nil || a.stats == o.stats
+		competes := b.slotGroup() == nil || a.stats == b.stats
 		if !competes {
 			continue
 		}
@@ -110,20 +110,20 @@ func (o *offer) pauseJobs(r *cluster.Claim) {
 
 	// The remaining slots come from the jobs of other gateways, so the next request cannot count on those.
 	if missingSlots > 0 {
-		o.state.foreignPausable = max(o.state.foreignPausable-missingSlots, 0)
+		b.state.foreignPausable = max(b.state.foreignPausable-missingSlots, 0)
 	}
 }
 
 // pauseIfSlotIsMissing sets a timer for a request that seems to have a slot beside a running job. If its first token is overdue, the
 // job is paused after all. A learned number of slots may be too high, and without a slot the request would wait for the whole job.
-func (s *Scheduler) pauseIfSlotIsMissing(a *attempt, o *offer) {
-	slotIsInferred := a.hasSlot && o.busy >= o.knownSlots() && a.stats.limit <= fewSlots
+func (s *Scheduler) pauseIfSlotIsMissing(a *attempt, b *bid) {
+	slotIsInferred := a.hasSlot && b.busy >= b.knownSlots() && a.stats.limit <= fewSlots
 	if !slotIsInferred || !pausesJobs(a.r) || a.engine.pausable(a.stats) == 0 {
 		return
 	}
 
 	// After this time, checkLimit corrects the number of slots too.
-	overdueAfter := o.load + 2*a.longestSilence() + lateAfter
+	overdueAfter := b.load + 2*a.longestSilence() + lateAfter
 	s.after(a.stats, duration(overdueAfter), func(time.Time) {
 		if a.done || a.parked || !a.beganAt.IsZero() {
 			return
@@ -197,9 +197,9 @@ func (q *queue) inTurn(now time.Time) []*waiter {
 }
 
 // awaitsHeartbeat reports whether a job that yields must wait, because no heartbeat may have shown the request that took its slot yet.
-func (o *offer) awaitsHeartbeat(round *round) bool {
-	left := pauseIsHeardIn - round.now.Sub(o.state.pausedAt)
-	if !o.yields || left <= 0 {
+func (b *bid) awaitsHeartbeat(round *round) bool {
+	left := pauseIsHeardIn - round.now.Sub(b.state.pausedAt)
+	if !b.yields || left <= 0 {
 		return false
 	}
 	round.recheckIn = min(round.recheckIn, left)
@@ -207,19 +207,19 @@ func (o *offer) awaitsHeartbeat(round *round) bool {
 }
 
 // awaitsFollowUp reports whether a job that yields must not load its model yet, because the requests for which it was paused go on.
-func (o *offer) awaitsFollowUp(round *round) bool {
-	if !o.yields {
+func (b *bid) awaitsFollowUp(round *round) bool {
+	if !b.yields {
 		return false
 	}
 
 	// The View may not yet show the model that another gateway's request is loading.
-	if o.state.foreign > o.state.foreignPausable || o.awaitsHeartbeat(round) {
+	if b.state.foreign > b.state.foreignPausable || b.awaitsHeartbeat(round) {
 		return true
 	}
 
 	// Another gateway's follow-up shows only in the next heartbeat.
-	left := pauseIsHeardIn - round.now.Sub(o.state.foreignSince)
-	for _, victim := range o.victims {
+	left := pauseIsHeardIn - round.now.Sub(b.state.foreignSince)
+	for _, victim := range b.victims {
 		if victim.busy > 0 {
 			return true
 		}

@@ -39,31 +39,31 @@ func (stats *modelStats) cachedBytes(r *cluster.Claim, keeps int) (bytes int) {
 	return bytes
 }
 
-// findCached corrects the cached bytes of an offer by what is known of the conversation and of the size of the KV cache.
-func (o *offer) findCached(c *conversation, now time.Time) {
-	h := o.stats.home
+// findCached corrects the cached bytes of a bid by what is known of the conversation and of the size of the KV cache.
+func (b *bid) findCached(c *conversation, now time.Time) {
+	h := b.stats.home
 	if c.home == h {
-		o.cachedBytes = max(o.cachedBytes, c.cached)
+		b.cachedBytes = max(b.cachedBytes, c.cached)
 	}
 
 	// If later prompts have filled the cache, only the part that other conversations share is left.
 	size := h.size(now)
 	wasEvicted := size > 0 && c.turns > 1 && float64(h.bytesSince(c.id)) > size
 	if wasEvicted {
-		o.lostBytes = max(o.cachedBytes-c.shared, 0)
-		o.cachedBytes -= o.lostBytes
+		b.lostBytes = max(b.cachedBytes-c.shared, 0)
+		b.cachedBytes -= b.lostBytes
 	}
 }
 
-// considerRestore lowers the offer's prefill time if restoring a file of the persistent KV cache would be quicker. The engine's node
+// considerRestore lowers the bid's prefill time if restoring a file of the persistent KV cache would be quicker. The engine's node
 // decides by itself whether it uses one.
-func (o *offer) considerRestore(r *cluster.Claim, secondsPerByte float64) {
+func (b *bid) considerRestore(r *cluster.Claim, secondsPerByte float64) {
 	for i, saved := range r.Saved {
 		remainingBytes := float64(max(r.PromptBytes-saved.Bytes, 0))
 		takes := saved.Takes.Seconds() + remainingBytes*secondsPerByte
-		if saved.For == o.state.id && takes < o.idlePrefill {
-			o.idlePrefill = takes
-			o.restores = &r.Saved[i]
+		if saved.For == b.state.id && takes < b.idlePrefill {
+			b.idlePrefill = takes
+			b.restores = &r.Saved[i]
 		}
 	}
 }

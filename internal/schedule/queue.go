@@ -297,14 +297,14 @@ func priorityWeight(p cluster.Priority) float64 {
 // place in the queue, and nil stands for the end. sure says that the speeds of all engines are measured, and that no other engine is
 // expected soon.
 func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *waiter) (wait time.Duration, sure bool) {
-	round, offers, later := s.evaluate(r, tried, time.Now())
+	round, bids, later := s.evaluate(r, tried, time.Now())
 	m := s.model(r.Key())
-	measured := keepOffers(offers, func(o *offer) bool {
+	measured := keepBids(bids, func(b *bid) bool {
 		// This test must come first, because an engine that lacks the model has no stats.
-		if !o.warm {
+		if !b.warm {
 			return false
 		}
-		speedIsMeasured := o.stats.tokenGap > 0 && !o.stats.servedAt.IsZero()
+		speedIsMeasured := b.stats.tokenGap > 0 && !b.stats.servedAt.IsZero()
 		return speedIsMeasured && m.responseTokens > 0
 	})
 	if len(measured) == 0 {
@@ -314,15 +314,15 @@ func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *wai
 	// The wait is the time until the first slot is free, plus the time that all engines together need for the requests ahead.
 	tokensPerSecond := 0.0
 	firstFree := math.Inf(1)
-	for _, o := range measured {
-		tokensPerSecond += float64(max(o.limit, 1)) / o.stats.tokenGap
-		for _, a := range o.state.running {
-			if a.stats == o.stats {
-				remaining := m.expectedTokens(a.r)*o.stats.tokenGap - round.now.Sub(a.sentAt).Seconds()
+	for _, b := range measured {
+		tokensPerSecond += float64(max(b.limit, 1)) / b.stats.tokenGap
+		for _, a := range b.state.running {
+			if a.stats == b.stats {
+				remaining := m.expectedTokens(a.r)*b.stats.tokenGap - round.now.Sub(a.sentAt).Seconds()
 				firstFree = min(firstFree, remaining)
 			}
 		}
-		if o.stats.busy < o.limit {
+		if b.stats.busy < b.limit {
 			// The other slots hold requests of other gateways, which may end at any moment.
 			firstFree = 0
 		}
@@ -340,6 +340,6 @@ func (s *Scheduler) queueTime(r *cluster.Claim, tried []cluster.EngineID, w *wai
 
 	later = later || slices.ContainsFunc(round.sleepers, func(r cluster.Replica) bool { return r.Node.Wakeable() })
 	wait = duration(max(firstFree, 0) + tokensAhead/tokensPerSecond)
-	sure = !later && len(measured) == len(offers)
+	sure = !later && len(measured) == len(bids)
 	return wait, sure
 }

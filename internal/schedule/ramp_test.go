@@ -168,7 +168,7 @@ var (
 )
 
 func TestAnEngineIsUsedFullyInItsFirstMinute(t *testing.T) {
-	testenv.Long(t)
+	testenv.Computes(t)
 	const seen = 15 * time.Second // the rest of the minute is like the end of this time
 	test := func(t *testing.T, e *pool, gateway *Scheduler) {
 		share := e.run(gateway, cap(e.slots), seen)

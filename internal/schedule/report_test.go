@@ -73,7 +73,7 @@ func TestAReportDropsAHedgeThatHasEnded(t *testing.T) {
 	own, other := reporting(t, "m")
 	busy := map[string]int{"": 1} // another gateway's hedge, which bypasses Admit
 	own.deps.Busy = func(engine string) int { return busy[engine] }
-	own.Explain(prompt(100)) // any offer counts it
+	own.Explain(prompt(100)) // any bid counts it
 	busy[""] = 0
 
 	other.ApplyHeartbeat("a", 0, own.Slots())

@@ -1,8 +1,6 @@
 package schedule
 
 import (
-	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -23,9 +21,9 @@ import (
 //  1. When more requests than the limit are proven to have run at once, the limit rises to that number, and as many trials may run on
 //     top of it. So the requests in flight double as long as the engine keeps up: see raiseLimit.
 //  2. When a trial has waited inside the engine, or many trials have proven nothing, trials pause. The pause doubles each time:
-//     see firstToken, judgeTrial and stopTrials.
+//     see slots_trials.go.
 //  3. A proof takes long if prompts are long or responses are not streamed. If a wrong guess would cost little, the requests in flight
-//     double without a proof: see planGrowth.
+//     double without a proof: see slots_growth.go.
 //  4. An engine that responds within milliseconds gets more requests for as long as it stays that quick: see learnQuick.
 //  5. When many responses in a row of a full engine have proven at most half of the limit, the limit is halved: see learnSlots.
 //     A small limit falls at once if a request has clearly waited for its slot: see checkLimit.
@@ -44,17 +42,6 @@ const (
 	lateAfter = 0.25
 	// loadEndsWithin is how far apart similar responses may end if they have waited for the same load of the model.
 	loadEndsWithin = 300 * time.Millisecond
-
-	// growthEvery is the time between two doublings without a proof.
-	growthEvery = 250 * time.Millisecond
-	// maxGrowth is the greatest number of requests that an engine gets without a proof.
-	maxGrowth = 256
-	// maxGrowthFactor bounds that number for an engine that may have few slots, as a multiple of its limit.
-	maxGrowthFactor = 32
-	// maxGrowthWait bounds the work that such engines get without a proof, for all holders of a model together.
-	maxGrowthWait = 2 * time.Minute
-	// maxSharedGrowth bounds that number for an Ollama whose model other engines hold too.
-	maxSharedGrowth = 4 * fewSlots
 
 	// A response is quick if it takes less than quickResponse. Such a short wait inside an engine harms no client.
 	quickResponse = 20 * time.Millisecond
@@ -176,94 +163,6 @@ func (s *Scheduler) raiseLimit(engine *engineState, stats *modelStats, served in
 	s.announceMoreSlots(engine)
 }
 
-// planGrowth is called when a trial is sent. It sets a timer that doubles the requests in flight without a proof, up to growthCeiling.
-func (s *Scheduler) planGrowth(round *round, o *offer) {
-	engine := o.state
-	stats := o.stats
-	if stats.growthPlanned || stats.reported || stats.trialsWereStopped() {
-		return
-	}
-
-	holders := len(round.view.Holders(stats.name))
-	queues := o.Engine.Can().Queues
-	ceiling := s.growthCeiling(stats, holders, queues)
-	if stats.maxInFlight() >= ceiling {
-		return
-	}
-
-	stats.growthPlanned = true
-	s.after(stats, growthEvery, func(now time.Time) {
-		stats.growthPlanned = false
-		provesSoon := stats.silence > 0 && stats.silence < growthEvery
-		if queues && provesSoon {
-			return
-		}
-		s.growConcurrency(engine, stats, ceiling, now)
-	})
-}
-
-// growthCeiling returns how many requests an engine may get without a proof, or 0 if it must prove each step. Too many have a cost:
-// requests that wait inside an engine cannot move to another one, and are not served in a fair order.
-//
-// holders is the number of engines that have the model. queues is true for an engine such as Ollama, which has one slot unless
-// its owner configures more. The other engines are built for many requests.
-func (s *Scheduler) growthCeiling(stats *modelStats, holders int, queues bool) int {
-	onlyHolder := holders == 1
-	builtForMany := !queues
-	provenParallel := stats.limit > 1
-	switch {
-	case onlyHolder && builtForMany:
-		return maxGrowth
-	case !provenParallel:
-		return 0
-	case onlyHolder || builtForMany:
-		// If there are no more slots than the limit, the requests run in batches, and the last batch waits for all the others.
-		batchTime := max(cmp.Or(stats.silence, stats.loadSilence), time.Nanosecond)
-		batches := int(maxGrowthWait/batchTime) / max(holders, 1)
-		return min(maxGrowth, stats.limit*min(batches, maxGrowthFactor))
-	default:
-		// The engine is an Ollama, and one of several holders.
-		shareOfQueue := len(s.queue.waiters) / max(holders, 1)
-		return min(maxSharedGrowth, shareOfQueue)
-	}
-}
-
-// growConcurrency doubles maxInFlight, up to ceiling, if most of it is in use and no request seems to wait inside the engine.
-func (s *Scheduler) growConcurrency(engine *engineState, stats *modelStats, ceiling int, now time.Time) {
-	mostlyUsed := stats.busy > max(stats.limit, stats.maxInFlight()*3/4)
-	if !mostlyUsed || stats.reported {
-		return
-	}
-	if stats.trialsWereStopped() || engine.trialIsOverdue(stats, now) {
-		return
-	}
-
-	doubled := min(2*stats.maxInFlight(), ceiling)
-	stats.extra = max(stats.extra, doubled-stats.limit)
-	s.announceMoreSlots(engine)
-}
-
-// trialIsOverdue reports whether a trial has been silent for clearly longer than the requests that have a slot.
-func (engine *engineState) trialIsOverdue(stats *modelStats, now time.Time) bool {
-	const slack = 100 * time.Millisecond
-
-	usual := stats.silence
-	var longestTrial time.Duration
-	for _, a := range engine.running {
-		if a.stats != stats || !a.beganAt.IsZero() {
-			continue
-		}
-		silentFor := now.Sub(a.sentAt)
-		if a.isBeyondLimit() {
-			longestTrial = max(longestTrial, silentFor)
-		} else {
-			usual = max(usual, silentFor)
-		}
-	}
-
-	return longestTrial > usual*5/4+slack
-}
-
 // isBeyondLimit reports whether the request was a trial, and the limit has not risen to cover it since.
 func (a *attempt) isBeyondLimit() bool { return a.modelRequestsAtSend > a.stats.limit }
 
@@ -323,188 +222,4 @@ func (a *attempt) learnQuick(now time.Time) {
 	if stats.quick < 2*a.modelRequestsAtSend {
 		stats.quick++
 	}
-}
-
-// firstToken records the first token of a stream. If the token came late, and only after another response had ended, the request
-// has waited for the slot of that response, so trials stop.
-func (s *Scheduler) firstToken(a *attempt, now time.Time) {
-	// A request that got its slot at the end of another one needs at least this share of its expected prefill time from then on.
-	const leastPrefillShare = 0.8
-
-	a.engine.addRequestSeconds(now)
-	a.beganAt = now
-	a.secondsAtBegin = a.engine.requestSeconds
-	a.stats.breaker.began(now)
-
-	usual := a.learnSilence(0, now)
-	followsAnEnd := a.sawAnotherEnd() && now.Sub(a.firstEndAt).Seconds() >= leastPrefillShare*a.expectedPrefill
-	if followsAnEnd && a.beganLate(usual) {
-		a.stopTrials(0, now)
-	}
-
-	a.checkLimit(now)
-	s.planCount(a.engine, a.stats, a.stats.confirmTime())
-}
-
-// checkLimit lowers a small limit if a request within it has waited for seconds, and has begun just after another one ended. A limit
-// that is too high costs little throughput, but no background job is paused for a slot that does not exist.
-func (a *attempt) checkLimit(began time.Time) {
-	stats := a.stats
-	isWithinLimit := a.modelRequestsAtSend > 1 && !a.isBeyondLimit()
-	isOwnLimit := !stats.reported && a.soleGateway && stats.limit <= fewSlots
-	if !isWithinLimit || !isOwnLimit || !a.sawAnotherEnd() {
-		return
-	}
-
-	// The time after the other request's end allows for a load, because the engine may have unloaded the model in between.
-	needs := a.longestSilence()
-	waitedLong := a.firstEndAt.Sub(a.sentAt).Seconds() > 2*needs
-	followedAtOnce := began.Sub(a.firstEndAt).Abs().Seconds() < needs+2*stats.loadTime
-	if waitedLong && followedAtOnce {
-		stats.limit = a.modelRequestsAtSend - 1
-		stats.extra = 0
-		a.lackedSlot = true
-	}
-}
-
-// longestSilence returns the most seconds that the request needs for its first token once it has a slot.
-func (a *attempt) longestSilence() float64 { return 2*a.expectedPrefill + 1 }
-
-// sawAnotherEnd reports whether another request at the engine has ended, and so freed a slot, since this one was sent.
-func (a *attempt) sawAnotherEnd() bool { return !a.firstEndAt.IsZero() }
-
-// beganLate reports whether the first token took clearly longer than expected. usual is the silence of the fastest similar response,
-// or 0 if none has been timed.
-func (a *attempt) beganLate(usual time.Duration) bool {
-	stats := a.stats
-	took := a.beganAt.Sub(a.sentAt).Seconds()
-	if usual > 0 {
-		alone := max(a.expectedPrefill, usual.Seconds())
-		slowdown := math.Sqrt(float64(a.modelRequestsAtSend)) // concurrent requests slow each other down
-		return took > 2*alone*slowdown+lateAfter
-	}
-
-	// No similar response can be timed while trials keep the engine full. So after many fruitless trials, the comparison is with
-	// the last response that did not wait, whatever its size.
-	hasFewSlots := stats.limit <= fewSlots
-	manyFruitlessTrials := stats.fruitless > 2*fewSlots
-	seemsFull := hasFewSlots && manyFruitlessTrials
-	if !seemsFull || stats.silence <= 0 {
-		return false
-	}
-	alone := max(a.expectedPrefill, stats.silence.Seconds())
-	return took > 2*alone+lateAfter
-}
-
-// learnSlots learns from a complete response how many requests the engine takes. It may raise the limit, halve it, or stop the trials.
-func (s *Scheduler) learnSlots(a *attempt, outcome cluster.Outcome, now time.Time) {
-	// The limit is halved after more unproven responses than this number plus twice the limit.
-	const unprovenAllowance = 8
-
-	// For a stream, firstToken has done these two steps.
-	stats := a.stats
-	isStream := !a.beganAt.IsZero()
-	if !isStream {
-		a.learnSilence(outcome.OutputTokens, now)
-	}
-	if !isStream && outcome.OutputTokens > 0 {
-		// The generation's start is estimated as if all requests had shared the engine.
-		generationSeconds := float64(outcome.OutputTokens*a.modelRequestsAtSend) * a.expected.tokenGap
-		generation := time.Duration(generationSeconds * float64(time.Second))
-		a.checkLimit(now.Add(-generation))
-	}
-
-	oldLimit := stats.limit
-	a.learnQuick(now)
-	tooShortToProve := now.Sub(a.sentAt) < reorderTime
-	if stats.reported || tooShortToProve || a.lackedSlot {
-		return
-	}
-
-	// learnOverlap may raise the limit, so the response is judged by the old one.
-	served := s.learnOverlap(a, outcome, now)
-	tookLastSlot := a.modelRequestsAtSend == oldLimit && a.soleGateway
-	if served > oldLimit/2 {
-		stats.unproven = 0
-	} else if tookLastSlot && !a.firstSignOnTime {
-		stats.unproven++
-	}
-
-	if stats.unproven > unprovenAllowance+2*oldLimit {
-		stats.limit = oldLimit / 2
-		stats.extra = oldLimit / 2
-		stats.unproven = 0
-		stats.trialAt = now
-		return
-	}
-
-	provedNothing := a.isBeyondLimit() && served <= oldLimit
-	// A request that was on time has not waited, and one that waited for a load says nothing about the slots.
-	if provedNothing && !a.firstSignOnTime && !a.loading {
-		a.judgeTrial(outcome, oldLimit, now)
-	}
-}
-
-// judgeTrial decides whether trials go on after one that has ended without proving another slot.
-func (a *attempt) judgeTrial(outcome cluster.Outcome, limit int, now time.Time) {
-	// Trials stop when the fruitless ones exceed maxInFlight by more than this.
-	const fruitlessAllowance = 4
-
-	stats := a.stats
-	if a.predatesStop() && limit <= fewSlots {
-		// The pause must outlast the trials that are still inside. Only then does a request show how long it takes without a wait.
-		prolong(&stats.trialAt, firstBackoff, now)
-		return
-	}
-	if a.waitedByEngineTimes(outcome, now) {
-		a.stopTrials(0, now)
-		return
-	}
-
-	// Nothing shows that the trial has waited, so it only counts as fruitless. One that was just above a high limit counts little.
-	couldHaveProven := float64(a.modelRequestsAtSend-limit) / float64(limit)
-	stats.fruitless += min(1, couldHaveProven)
-	if stats.fruitless > float64(stats.maxInFlight()+fruitlessAllowance) {
-		// Stopping ends the growth without a proof, and allows as many trials as the limit, because a single one could prove even less.
-		a.stopTrials(limit, now)
-		if limit > fewSlots {
-			// Such an engine probably has more slots than it can prove, so its trials go on without a pause.
-			stats.trialAt = now
-		}
-	}
-}
-
-// predatesStop reports whether the request was sent before trials were last stopped.
-func (a *attempt) predatesStop() bool { return a.sentAt.Before(a.stats.trialsStoppedAt) }
-
-// waitedByEngineTimes reports whether the times that the engine gives in its response show that the request waited for a slot.
-func (a *attempt) waitedByEngineTimes(outcome cluster.Outcome, now time.Time) bool {
-	hasTimes := outcome.Total > 0 && outcome.Eval > 0
-	if !hasTimes || !a.sawAnotherEnd() {
-		return false
-	}
-	waited := a.reportedStart(outcome, now).Sub(a.sentAt).Seconds() - a.network
-	return waited > lateAfter
-}
-
-// stopTrials pauses the trials because this one has found no slot. nextTrials is how many may run at once after the pause.
-func (a *attempt) stopTrials(nextTrials int, now time.Time) {
-	stats := a.stats
-	if stats.reported || !a.isBeyondLimit() {
-		return
-	}
-	if !a.soleGateway {
-		// It may have waited for a request of another gateway.
-		return
-	}
-	if a.predatesStop() {
-		// Trials that waited together cause only one pause.
-		return
-	}
-
-	stats.extra = nextTrials
-	stats.fruitless = 0
-	stats.trialsStoppedAt = now
-	stats.trialAt = now.Add(stats.trialBackoff)
-	stats.trialBackoff = min(2*stats.trialBackoff, maxBackoff)
 }

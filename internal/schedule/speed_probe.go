@@ -50,36 +50,36 @@ type speedProbe struct {
 	needed  bool // a client's request for the same model has arrived since
 }
 
-// planSpeedProbes starts the probes that are due, now that a request has taken an offer.
-func (s *Scheduler) planSpeedProbes(round *round, taken *offer, r *cluster.Claim) {
+// planSpeedProbes starts the probes that are due, now that a request has taken a bid.
+func (s *Scheduler) planSpeedProbes(round *round, taken *bid, r *cluster.Claim) {
 	if !s.loadsInBackground(r) {
 		return
 	}
 
 	// The successor is the quickest of the engines that should take over.
-	var successor *offer
+	var successor *bid
 	for i := range round.eligible {
-		o := &round.eligible[i]
-		isCandidate := o.stats != taken.stats && o.takesBackgroundWork(round.now) && o.isIdle()
+		b := &round.eligible[i]
+		isCandidate := b.stats != taken.stats && b.takesBackgroundWork(round.now) && b.isIdle()
 		if !isCandidate {
 			continue
 		}
 
-		isDue := o.isDueForProbe() || o.isWorthFirstProbe(taken)
-		if isDue && o.mayBeProbed(taken, round.now) {
-			s.startSpeedProbe(o, r, true)
+		isDue := b.isDueForProbe() || b.isWorthFirstProbe(taken)
+		if isDue && b.mayBeProbed(taken, round.now) {
+			s.startSpeedProbe(b, r, true)
 			continue
 		}
 
-		if !o.shouldTakeOver(taken) {
+		if !b.shouldTakeOver(taken) {
 			continue
 		}
-		if successor == nil || o.onceLoaded() < successor.onceLoaded() {
-			successor = o
+		if successor == nil || b.onceLoaded() < successor.onceLoaded() {
+			successor = b
 		}
 	}
 
-	loadsElsewhere := func(o offer) bool { return o.stats != taken.stats && !o.stats.loadingSince.IsZero() }
+	loadsElsewhere := func(b bid) bool { return b.stats != taken.stats && !b.stats.loadingSince.IsZero() }
 	if successor != nil && !slices.ContainsFunc(round.eligible, loadsElsewhere) {
 		s.startSpeedProbe(successor, r, false)
 	}
@@ -96,23 +96,23 @@ func (s *Scheduler) loadsInBackground(r *cluster.Claim) bool {
 
 // isIdle reports whether the engine is free for a probe. It must have no work, its node must be alive, and it must run the
 // model itself: not as a fallback provider, on a remote host, or split over several nodes.
-func (o *offer) isIdle() bool {
-	runsModelItself := !o.IsFallback() && o.model.RemoteHost() == "" && o.model.Spread == ""
-	hasNoWork := o.free && o.state.requests() == 0 && o.state.speedProbe == nil
-	return runsModelItself && o.Node.Punctual() && hasNoWork
+func (b *bid) isIdle() bool {
+	runsModelItself := !b.IsFallback() && b.model.RunsOnItsNodeAlone()
+	hasNoWork := b.free && b.state.requests() == 0 && b.state.speedProbe == nil
+	return runsModelItself && b.Node.Punctual() && hasNoWork
 }
 
 // takesBackgroundWork reports whether the engine's node offers it for background work, and the model would evict nothing there.
 // Any loaded model counts as a possible victim, because Ollama may be limited to one model.
-func (o *offer) takesBackgroundWork(now time.Time) bool {
-	if o.Spare != cluster.IsSpare {
+func (b *bid) takesBackgroundWork(now time.Time) bool {
+	if b.Spare != cluster.IsSpare {
 		return false
 	}
-	if o.warm {
+	if b.warm {
 		return true
 	}
 
-	for _, stats := range o.state.everLoaded {
+	for _, stats := range b.state.everLoaded {
 		if stats.isLoaded(now) {
 			return false
 		}
@@ -120,14 +120,14 @@ func (o *offer) takesBackgroundWork(now time.Time) bool {
 	return true
 }
 
-func (o *offer) isDueForProbe() bool {
-	return o.state.passedOver >= max(o.state.interval, unknownInterval)
+func (b *bid) isDueForProbe() bool {
+	return b.state.passedOver >= max(b.state.interval, unknownInterval)
 }
 
 // isWorthFirstProbe reports whether an engine has never been measured, and the request is known to take long on the engine that it has
 // taken. That knowledge may come from another gateway, whose responses do not count in passedOver.
-func (o *offer) isWorthFirstProbe(taken *offer) bool {
-	return o.state.interval == 0 && taken.stats.speed.isKnown() && taken.generation >= unknownInterval
+func (b *bid) isWorthFirstProbe(taken *bid) bool {
+	return b.state.interval == 0 && taken.stats.speed.isKnown() && taken.generation >= unknownInterval
 }
 
 // eludesProbes reports whether probes are unlikely to measure an engine that is still unknown: it has had its probe, or that
@@ -137,29 +137,29 @@ func (p *probing) eludesProbes() bool {
 }
 
 // expectsProbe reports whether a probe will probably measure an engine that is still unknown.
-func (o *offer) expectsProbe() bool {
-	return o.Spare == cluster.IsSpare && !o.state.refusedLoad() && !o.state.eludesProbes()
+func (b *bid) expectsProbe() bool {
+	return b.Spare == cluster.IsSpare && !b.state.refusedLoad() && !b.state.eludesProbes()
 }
 
 // isLeftToProbes reports whether no probe has failed to measure an engine, and nothing stands in the way of the next one.
-func (o *offer) isLeftToProbes(taken *offer, now time.Time) bool {
-	awaitsFirst := o.state.interval == 0
-	wasMeasured := o.state.hadProbe && o.state.factor.isKnown()
+func (b *bid) isLeftToProbes(taken *bid, now time.Time) bool {
+	awaitsFirst := b.state.interval == 0
+	wasMeasured := b.state.hadProbe && b.state.factor.isKnown()
 	probesSuffice := awaitsFirst || wasMeasured
-	return probesSuffice && o.takesBackgroundWork(now) && o.mayBeProbed(taken, now)
+	return probesSuffice && b.takesBackgroundWork(now) && b.mayBeProbed(taken, now)
 }
 
 // refusedLoad reports whether the engine's node has refused the last background load, so that only a client's request can load there.
 func (p *probing) refusedLoad() bool { return p.speedProbe == nil && p.loadFailed && !p.hadProbe }
 
 // mayBeProbed reports whether a probe would evict no conversation, and put no more of the model on the CPU than the request does.
-func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
-	stats := o.stats
-	if o.onCPU > taken.onCPU {
+func (b *bid) mayBeProbed(taken *bid, now time.Time) bool {
+	stats := b.stats
+	if b.onCPU > taken.onCPU {
 		return false
 	}
-	if !o.warm {
-		return o.fitsInFreeMemory()
+	if !b.warm {
+		return b.fitsInFreeMemory()
 	}
 
 	usedByOthers := stats.renewedAt.Sub(stats.usedAt) > viewLag && now.Sub(stats.renewedAt) < keepAlive
@@ -168,8 +168,8 @@ func (o *offer) mayBeProbed(taken *offer, now time.Time) bool {
 }
 
 // fitsInFreeMemory reports whether no program, such as a game, keeps the model off the GPU, once the victims have been evicted.
-func (o *offer) fitsInFreeMemory(victims ...*modelStats) bool {
-	room := o.Machine().ForModels()
+func (b *bid) fitsInFreeMemory(victims ...*modelStats) bool {
+	room := b.Machine().ForModels()
 	memory := cmp.Or(room.Fast, room.All)
 	for _, victim := range victims {
 		memory.Free += victim.size
@@ -177,32 +177,32 @@ func (o *offer) fitsInFreeMemory(victims ...*modelStats) bool {
 
 	// For a model that would not fit entirely anyway, it is enough if most of the memory is free.
 	mostOfMemory := memory.Total * 3 / 4
-	return memory.Free >= min(o.stats.size, mostOfMemory)
+	return memory.Free >= min(b.stats.size, mostOfMemory)
 }
 
 // shouldTakeOver reports whether the next requests would be quicker here, and recent ones would have repaid the load.
-func (o *offer) shouldTakeOver(taken *offer) bool {
-	if o.state.loadFailed && !o.isDueForProbe() {
+func (b *bid) shouldTakeOver(taken *bid) bool {
+	if b.state.loadFailed && !b.isDueForProbe() {
 		return false
 	}
 
-	faster := o.onceLoaded() < clearlyFaster*taken.onceLoaded()
-	untried := o.state.factor.tokenGap == 0 && o.state.eludesProbes()
+	faster := b.onceLoaded() < clearlyFaster*taken.onceLoaded()
+	untried := b.state.factor.tokenGap == 0 && b.state.eludesProbes()
 	mayBeBetter := faster || untried
-	if !mayBeBetter || o.warm {
+	if !mayBeBetter || b.warm {
 		return false
 	}
 
 	// No client waits for a background load, so only a quarter of its time counts.
-	repaysLoad := o.repaid > o.load/4
-	return o.fitsInFreeMemory() && repaysLoad
+	repaysLoad := b.repaid > b.load/4
+	return b.fitsInFreeMemory() && repaysLoad
 }
 
 // startSpeedProbe loads the model in the background, if it is not loaded. If measures is true, the synthetic prompt follows.
-func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
+func (s *Scheduler) startSpeedProbe(b *bid, r *cluster.Claim, measures bool) {
 	ctx, cancel := context.WithTimeout(s.deps.Lifetime(), speedProbeTimeout)
-	engine := o.state
-	wasWarm := o.warm
+	engine := b.state
+	wasWarm := b.warm
 	request := cluster.Request{
 		Path:         r.Path,
 		Translations: r.Translations,
@@ -214,7 +214,7 @@ func (s *Scheduler) startSpeedProbe(o *offer, r *cluster.Claim, measures bool) {
 	probe := &speedProbe{engine: engine, cancel: cancel, request: request}
 	engine.speedProbe = probe
 
-	o.stats.worth = 0
+	b.stats.worth = 0
 	if measures || engine.loadFailed {
 		engine.passedOver = 0
 		engine.interval = min(max(intervalGrowth*engine.interval, firstInterval), longestInterval)
@@ -267,15 +267,15 @@ func (s *Scheduler) leaseForSpeedProbe(probe *speedProbe, r *cluster.Claim) *clu
 	// The last heartbeat may have counted the probe's own load as another gateway's request.
 	probe.engine.setForeign(probe.engine.foreign-1, time.Now())
 
-	round, offers, _ := s.evaluate(r, nil, time.Now())
-	o := quickest(offers, func(o *offer) bool { return o.state == probe.engine })
-	if o == nil || probe.needed || probe.engine.requests() > 0 {
+	round, bids, _ := s.evaluate(r, nil, time.Now())
+	b := quickest(bids, func(b *bid) bool { return b.state == probe.engine })
+	if b == nil || probe.needed || probe.engine.requests() > 0 {
 		return nil
 	}
 
-	o.synthetic = true
-	o.trial = false
-	return s.startAttempt(round, o, r, false)
+	b.synthetic = true
+	b.trial = false
+	return s.startAttempt(round, b, r, false)
 }
 
 // endSpeedProbe records how a probe has ended. last is the result of its last request.
@@ -297,8 +297,8 @@ func (probe *speedProbe) giveWay(a *attempt) {
 }
 
 // keepsSpeedProbe reports whether an engine's probe goes on, because a waiting request would not take its slot.
-func (o *offer) keepsSpeedProbe(offers []offer) bool {
-	return o.state.speedProbe != nil && o.total()-o.wait > quickest(offers, nil).total()
+func (b *bid) keepsSpeedProbe(bids []bid) bool {
+	return b.state.speedProbe != nil && b.total()-b.wait > quickest(bids, nil).total()
 }
 
 // passOver counts a response towards the next probes and explorations of the other engines.

@@ -84,12 +84,12 @@ func TestABackgroundLoadGoesOnOnlyForARequestThatCanUseIt(t *testing.T) {
 
 func TestASpeedProbeSparesTheCacheOfAnAgentThatWaitsForItsUser(t *testing.T) {
 	now := time.Now()
-	o := offer{warm: true, stats: &modelStats{home: &home{}}}
+	o := bid{warm: true, stats: &modelStats{home: &home{}}}
 	for idle, want := range map[time.Duration]bool{time.Minute: false, 4 * time.Minute: false, 24 * time.Hour: true} {
 		o.stats.home.residents = []*conversation{{}}
 		c := o.stats.home.residents[0]
 		c.turns, c.pause, c.idleSince = 1, 2, now.Add(-idle)
-		if got := o.mayBeProbed(&offer{}, now); got != want {
+		if got := o.mayBeProbed(&bid{}, now); got != want {
 			t.Errorf("after %v, mayBeProbed is %t", idle, got)
 		}
 	}

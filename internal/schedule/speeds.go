@@ -52,28 +52,28 @@ type peers struct {
 	loaded   int     // number of engines that have the model loaded
 }
 
-func peersOf(offers []offer) (all peers) {
-	for i := range offers {
-		o := &offers[i]
-		all.factor.tokenGap = leastKnown(all.factor.tokenGap, o.state.factor.tokenGap)
-		all.factor.prefill = leastKnown(all.factor.prefill, o.state.factor.prefill)
+func peersOf(bids []bid) (all peers) {
+	for i := range bids {
+		b := &bids[i]
+		all.factor.tokenGap = leastKnown(all.factor.tokenGap, b.state.factor.tokenGap)
+		all.factor.prefill = leastKnown(all.factor.prefill, b.state.factor.prefill)
 		if all.factor.tokenGap == 0 {
-			all.vram = leastKnown(all.vram, o.vram())
-		} else if all.factor.tokenGap == o.state.factor.tokenGap {
-			all.vram = o.vram()
+			all.vram = leastKnown(all.vram, b.vram())
+		} else if all.factor.tokenGap == b.state.factor.tokenGap {
+			all.vram = b.vram()
 		}
 
-		if o.stats.speed.isKnown() {
+		if b.stats.speed.isKnown() {
 			all.measured++
 		}
-		if o.state.factor.isKnown() {
+		if b.state.factor.isKnown() {
 			all.known++
 		}
-		all.load = leastKnown(all.load, o.stats.loadTime)
+		all.load = leastKnown(all.load, b.stats.loadTime)
 
-		all.busy += len(o.state.running)
-		all.working = all.working || o.state.requests() > 0
-		if o.warm {
+		all.busy += len(b.state.running)
+		all.working = all.working || b.state.requests() > 0
+		if b.warm {
 			all.loaded++
 		}
 	}
@@ -92,12 +92,12 @@ func leastKnown(a, b float64) float64 {
 }
 
 // expectedSpeed returns the measured speed, or else a guess. probesAllowed says that a speed probe can stand in for this request.
-func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time.Time) speed {
+func (b *bid) expectedSpeed(m *model, all *peers, probesAllowed bool, now time.Time) speed {
 	// The prefill is assumed to be this many times as fast as the generation.
 	const prefillSpeedup = 50
 
-	engine := o.state
-	known := o.stats.measured(now)
+	engine := b.state
+	known := b.stats.measured(now)
 	if known.tokenGap > 0 && known.prefill > 0 {
 		return known
 	}
@@ -105,7 +105,7 @@ func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time
 	factor := engine.factor
 	if !factor.isKnown() {
 		bestFactor := cmp.Or(all.factor, speed{tokenGap: 1, prefill: 1})
-		factor = bestFactor.scaled(o.guessRelativeTime(all, probesAllowed, now))
+		factor = bestFactor.scaled(b.guessRelativeTime(all, probesAllowed, now))
 	}
 
 	// If only one part of the factor is known, it stands for both. Responses of one token show only the prefill.
@@ -117,8 +117,8 @@ func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time
 	cost.prefill = cmp.Or(cost.prefill, cost.tokenGap/prefillSpeedup)
 
 	setbackFactor := 1 + engine.setback.expected(now)
-	guess := cost.times(factor).times(withOnCPU(o.onCPU)).scaled(setbackFactor)
-	if cold := o.stats.coldStart; cold.processed > 0 {
+	guess := cost.times(factor).times(withOnCPU(b.onCPU)).scaled(setbackFactor)
+	if cold := b.stats.coldStart; cold.processed > 0 {
 		// The time of a cold start includes a load, so it is an upper bound.
 		guess.prefill = min(guess.prefill, cold.took/cold.processed)
 	}
@@ -126,7 +126,7 @@ func (o *offer) expectedSpeed(m *model, all *peers, probesAllowed bool, now time
 }
 
 // guessRelativeTime returns the time that an unknown engine is assumed to need, as a multiple of the best engine's.
-func (o *offer) guessRelativeTime(all *peers, probesAllowed bool, now time.Time) float64 {
+func (b *bid) guessRelativeTime(all *peers, probesAllowed bool, now time.Time) float64 {
 	const (
 		slower = 1.2
 		faster = 0.9
@@ -135,7 +135,7 @@ func (o *offer) guessRelativeTime(all *peers, probesAllowed bool, now time.Time)
 		vramExponent = 0.2
 	)
 
-	if o.burdensOwner(now) {
+	if b.burdensOwner(now) {
 		return slower
 	}
 
@@ -144,18 +144,18 @@ func (o *offer) guessRelativeTime(all *peers, probesAllowed bool, now time.Time)
 	relative := 1.0
 	if all.factor.isKnown() {
 		relative = faster
-		if probesAllowed && o.expectsProbe() {
+		if probesAllowed && b.expectsProbe() {
 			relative = slower
 		}
 	}
 
-	if vram := o.vram(); vram > 0 && all.vram > 0 {
+	if vram := b.vram(); vram > 0 && all.vram > 0 {
 		relative *= math.Pow(all.vram/vram, vramExponent)
 	}
 	return relative
 }
 
-func (o *offer) vram() float64 { return float64(o.Machine().ForModels().Fast.Total) }
+func (b *bid) vram() float64 { return float64(b.Machine().ForModels().Fast.Total) }
 
 // measured returns the speed that this gateway or another one has measured, with the present setback.
 func (stats *modelStats) measured(now time.Time) speed {
@@ -231,8 +231,8 @@ func (s *Scheduler) mergeSpeed(stats *modelStats, reported speed) {
 
 	held, _ := target.Model(stats.name)
 	if s.showsGPU && stats.tokenGap == 0 {
-		o := offer{Target: target, stats: stats, model: held}
-		stats.onCPU = o.cpuShare()
+		b := bid{Target: target, stats: stats, model: held}
+		stats.onCPU = b.cpuShare()
 	}
 	stats.speed = merged
 	stats.untriedFor = 0
@@ -287,20 +287,20 @@ func (s *Scheduler) PrefillPerToken(id cluster.EngineID, model string) float64 {
 
 // leasePrefill returns cluster.Lease.PrefillTime. It counts the prefill of the whole prompt, because the engine may have lost the
 // prompt's beginning from its KV cache.
-func (o *offer) leasePrefill(r *cluster.Claim, now time.Time) time.Duration {
+func (b *bid) leasePrefill(r *cluster.Claim, now time.Time) time.Duration {
 	const (
 		tokensPerImage = 1024
 		unmeasuredLoad = 30 // the least seconds for a load of unknown duration that the scheduler has chosen; see load_credit.go
 	)
 
-	tokens := float64(o.promptTokens + tokensPerImage*r.Images)
-	perToken := cmp.Or(o.stats.measured(now).prefill, guessPrefill)
-	prefill := tokens * perToken * o.state.slowdown(float64(o.state.requests()))
+	tokens := float64(b.promptTokens + tokensPerImage*r.Images)
+	perToken := cmp.Or(b.stats.measured(now).prefill, guessPrefill)
+	prefill := tokens * perToken * b.state.slowdown(float64(b.state.requests()))
 
 	// The load counts too. Otherwise the gateway would send a hedge, which aborts the load if it wins.
-	load := o.load
-	investsInLoad := o.investReason != "" && !o.warm
-	if investsInLoad && o.stats.loadTime == 0 {
+	load := b.load
+	investsInLoad := b.investReason != "" && !b.warm
+	if investsInLoad && b.stats.loadTime == 0 {
 		load = max(load, unmeasuredLoad)
 	}
 

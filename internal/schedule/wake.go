@@ -12,12 +12,12 @@ import (
 
 // This file decides whether a request wakes a sleeping node, and which one.
 //
-// A sleeper is a replica of the model on a node that is offline and may only be asleep. An offer is the estimate of how an engine that
+// A sleeper is a replica of the model on a node that is offline and may only be asleep. A bid is the estimate of how an engine that
 // is awake would serve the request. The candidate is the sleeper that would complete the response first, including the time to wake up
 // and to load the model. It is woken in three cases:
 //
-//  1. There is no offer.
-//  2. Every offer would take much longer than the candidate, which means more than wakeGain times as long.
+//  1. There is no bid.
+//  2. Every bid would take much longer than the candidate, which means more than wakeGain times as long.
 //  3. The request has already waited much longer than the candidate would take.
 //
 // The request is not bound to the node that it wakes. It takes the first good slot on any node.
@@ -32,28 +32,28 @@ const (
 
 // wakeFor wakes the best of round.sleepers if the request is worth it. It returns that node, or nil.
 // since is the time at which the request began to wait.
-func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, offers []offer) *cluster.Node {
+func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, bids []bid) *cluster.Node {
 	if len(round.sleepers) == 0 {
 		return nil
 	}
-	noOffers := len(offers) == 0
-	mayWake := r.Infers || (noOffers && needsModel(r))
+	noBids := len(bids) == 0
+	mayWake := r.Infers || (noBids && needsModel(r))
 	if !mayWake {
 		return nil
 	}
 
-	if noOffers {
+	if noBids {
 		s.wakeUnreliable(round)
 	}
-	candidate, seconds := s.fastestSleeper(round, r, noOffers)
+	candidate, seconds := s.fastestSleeper(round, r, noBids)
 	if candidate == nil {
 		return nil
 	}
 
 	tolerable := wakeGain * seconds
 	waitedTooLong := round.now.Sub(since).Seconds() > tolerable
-	hasHealthyOffer := slices.ContainsFunc(offers, func(o offer) bool { return !generatesGarbage(o.Target, r) })
-	if !hasHealthyOffer || allTakeLonger(offers, tolerable) || waitedTooLong {
+	hasHealthyBid := slices.ContainsFunc(bids, func(b bid) bool { return !generatesGarbage(b.Target, r) })
+	if !hasHealthyBid || allTakeLonger(bids, tolerable) || waitedTooLong {
 		s.deps.Wake(candidate)
 		return candidate
 	}
@@ -101,32 +101,32 @@ func (s *Scheduler) fastestSleeper(round *round, r *cluster.Claim, isLastResort 
 func (s *Scheduler) afterWaking(round *round, replica cluster.Replica, r *cluster.Claim) float64 {
 	engine := s.engineState(replica.ID())
 	m := s.model(r.Key())
-	o := offer{Target: replica.Target, state: engine, stats: engine.statsOf(r.Key())}
+	b := bid{Target: replica.Target, state: engine, stats: engine.statsOf(r.Key())}
 	if len(round.eligible) > 0 {
 		// Assume that it runs as much of the model on the CPU as a node that is awake, so that it is not woken for a GPU that it may lack.
-		// This is only a rough guess, so the first offer serves as well as any other.
-		o.onCPU = round.eligible[0].onCPU
+		// This is only a rough guess, so the first bid serves as well as any other.
+		b.onCPU = round.eligible[0].onCPU
 	}
 
 	promptTokens := float64(r.PromptBytes) / cmp.Or(m.bytesPerToken, guessBytes)
 	needs := work{processed: promptTokens, generated: m.expectedTokens(r)}
-	loadSeconds := s.expectedLoad(o.stats, &round.peers, replica.Model.Size)
+	loadSeconds := s.expectedLoad(b.stats, &round.peers, replica.Model.Size)
 
 	// No speed probe can measure a node that is asleep.
 	const probesAllowed = false
-	expected := o.expectedSpeed(m, &round.peers, probesAllowed, round.now)
+	expected := b.expectedSpeed(m, &round.peers, probesAllowed, round.now)
 	return guessWake + loadSeconds + needs.at(expected)
 }
 
-// allTakeLonger reports whether every offer is known to take longer than the given seconds. An offer whose speed is only a guess is not
+// allTakeLonger reports whether every bid is known to take longer than the given seconds. A bid whose speed is only a guess is not
 // known to be slow, unless it must wait until other models can be evicted. Penalties do not count.
-func allTakeLonger(offers []offer, seconds float64) bool {
-	for i := range offers {
-		o := &offers[i]
-		isMeasured := o.stats.tokenGap > 0
-		awaitsEviction := o.blocked > 0
+func allTakeLonger(bids []bid, seconds float64) bool {
+	for i := range bids {
+		b := &bids[i]
+		isMeasured := b.stats.tokenGap > 0
+		awaitsEviction := b.blocked > 0
 		known := isMeasured || awaitsEviction
-		takesLonger := known && o.total()-o.penalty > seconds
+		takesLonger := known && b.total()-b.penalty > seconds
 		if !takesLonger {
 			return false
 		}

@@ -16,32 +16,32 @@ type share struct {
 	part  float64
 }
 
-// nextByWeight returns the offer whose turn it is among those that can be taken now, or nil. The turn passes on only with takeTurn.
-func (s *Scheduler) nextByWeight(round *round, offers []offer) (next *offer) {
-	var open []*offer
+// nextByWeight returns the bid whose turn it is among those that can be taken now, or nil. The turn passes on only with takeTurn.
+func (s *Scheduler) nextByWeight(round *round, bids []bid) (next *bid) {
+	var open []*bid
 	sum := 0.0
-	for i := range offers {
-		o := &offers[i]
-		if weight := s.nodeWeight(o.Node); (o.free || o.trial) && weight > 0 {
-			open = append(open, o)
+	for i := range bids {
+		b := &bids[i]
+		if weight := s.nodeWeight(b.Node); (b.free || b.trial) && weight > 0 {
+			open = append(open, b)
 			sum += weight
 		}
 	}
 
 	mostOwed := 0.0
-	for _, o := range open {
-		part := s.nodeWeight(o.Node) / sum
-		round.shares = append(round.shares, share{o.stats, part})
-		if owed := o.stats.owed + part; next == nil || owed > mostOwed {
-			next = o
+	for _, b := range open {
+		part := s.nodeWeight(b.Node) / sum
+		round.shares = append(round.shares, share{b.stats, part})
+		if owed := b.stats.owed + part; next == nil || owed > mostOwed {
+			next = b
 			mostOwed = owed
 		}
 	}
 	return next
 }
 
-// takeTurn records that an offer has got the request, if nextByWeight has chosen it.
-func (round *round) takeTurn(taken *offer) {
+// takeTurn records that a bid has got the request, if nextByWeight has chosen it.
+func (round *round) takeTurn(taken *bid) {
 	for _, share := range round.shares {
 		share.stats.owed += share.part
 		taken.stats.owed -= share.part

@@ -99,7 +99,7 @@ func (r *run) preferShared(ctx context.Context, models []string) {
 
 // isTestable reports whether a model generates text, and is neither split nor in the cloud.
 func (t *Tester) isTestable(m cluster.Model) bool {
-	return t.Generates(m) && m.Spread == "" && m.RemoteHost() == ""
+	return t.Generates(m) && m.RunsOnItsNodeAlone()
 }
 
 // admit waits for the engine to be idle, and sets the subject's model to the first one that can run without evicting another. It returns

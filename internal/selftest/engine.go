@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
@@ -102,13 +103,8 @@ func onGPU(_ context.Context, s *subject) api.Check {
 	}
 
 	// An unused GPU fails the check only if it has a fault or is NVIDIA's, because Ollama does not support many of other makers.
-	expectsGPU := s.Machine().Accelerated()
-	for _, gpu := range s.Machine().Accelerators {
-		if gpu.Cause != "" || gpu.Maker == cluster.NVIDIA {
-			expectsGPU = true
-		}
-	}
-	if expectsGPU {
+	isExpected := func(gpu cluster.Accelerator) bool { return gpu.Cause != "" || gpu.Maker == cluster.NVIDIA }
+	if s.Machine().Accelerated() || slices.ContainsFunc(s.Machine().Accelerators, isExpected) {
 		return failed("the model runs on the CPU, although the node has a GPU", "Check the GPU's driver, and restart Ollama")
 	}
 	return skipped("no usable GPU was found, so the model runs on the CPU")

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
@@ -52,7 +53,12 @@ func (m launchd) install(ctx context.Context, s Service, who InstallingUser) err
 		return err
 	}
 
-	if err := os.WriteFile(m.file, []byte(plist(s, who)), 0o644); err != nil {
+	if err := atomicfile.WriteShared(m.file, []byte(plist(s, who))); err != nil {
+		return err
+	}
+
+	// A daemon that the user has turned off stays disabled, even after its removal, and bootstrap would fail with "Input/output error".
+	if err := run(ctx, "launchctl", "enable", "system/"+s.name()); err != nil {
 		return err
 	}
 	return run(ctx, "launchctl", "bootstrap", "system", m.file)

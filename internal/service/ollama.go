@@ -66,8 +66,8 @@ func (s Service) Limits(who InstallingUser) string {
 const cannotSeeOllama = "The service cannot see Ollama's processes: it cannot read their slots, keep the KV cache, or notice a stuck runner.\n" +
 	"To get all that, run `ollamamax install --user` in an administrator's PowerShell. The same node then starts at your login.\n"
 
-// howToLetRead says how a user lets the Windows service read their Ollama's folders. Install never changes the permissions of a user's
-// files.
+// howToLetRead says how a user lets the Windows service read their Ollama's folders. The installer never changes the permissions of a
+// user's files.
 func howToLetRead(o ollama) string {
 	text := "The service sends requests and models to your Ollama, but runs under its own account, " +
 		"which cannot read your private folders.\n" +

@@ -17,6 +17,8 @@ const (
 	appPollInterval = 500 * time.Millisecond
 )
 
+const moveBackPurpose = "To move Ollama back to port 11434"
+
 var errAppStillRuns = errors.New("the Ollama app is still running")
 
 // Desktop is the part of a user's Windows session that an AppMove reads and changes.
@@ -40,6 +42,8 @@ type PortServer interface {
 // The program may be ended between any two steps, so their order keeps one rule: while OLLAMA_HOST is set, so is api.take_port. That
 // setting alone does no harm, because the node leaves port 11434 to an Ollama that has not moved. Either way, clients work after the next
 // login, and Resume repairs the rest before that.
+//
+// Nothing is written to Out between the app's end and its next start, because the classic console blocks a write while text is selected.
 type AppMove struct {
 	Desktop Desktop
 	Node    PortServer
@@ -68,7 +72,10 @@ func (m AppMove) Resume(ctx context.Context) error {
 	}
 
 	fmt.Fprintln(m.Out, "An earlier change of Ollama's port was interrupted, and is being repaired.")
-	if state.HasOurHost() && state.Obstacle() == nil {
+
+	// A running app has started with the variable, so going back would leave port 11434 unserved until the user quits it. One look is no
+	// reason for that: a node that is opening the port does not respond yet, and looks like another program.
+	if state.HasOurHost() && (state.IsRunning || state.Obstacle() == nil) {
 		return m.take(ctx, state.Program)
 	}
 	return m.Return(ctx)
@@ -98,10 +105,9 @@ func (m AppMove) take(ctx context.Context, program string) error {
 		return m.Desktop.Record(AppMoved)
 	}
 
-	if !errors.Is(err, errAppStillRuns) {
-		fmt.Fprintf(m.Out, "Ollama cannot move, so everything is put back: %v.\n", err)
-	}
-	return errors.Join(err, m.giveBack(ctx, program))
+	// The caller reports the error. It is told earlier only to a user who has to quit the app a second time.
+	purpose := fmt.Sprintf("Ollama cannot move, so everything is put back: %v.\n%s", err, moveBackPurpose)
+	return errors.Join(err, m.giveBack(ctx, program, purpose))
 }
 
 // startMoved has the node serve port 11434, starts the app on port 11433, and waits until both respond.
@@ -115,6 +121,7 @@ func (m AppMove) startMoved(ctx context.Context, program string) error {
 	if err := m.Desktop.StartApp(program); err != nil {
 		return err
 	}
+	fmt.Fprintln(m.Out, "Ollama is starting on port 11433...")
 
 	hasMoved := func(s AppState) bool { return s.Moved == HeldByOllama && s.Usual == HeldByNode }
 	state, err := m.await(ctx, appStartTimeout, func(s AppState) bool { return hasMoved(s) || s.Usual == HeldByExposedOllama })
@@ -131,10 +138,10 @@ func (m AppMove) startMoved(ctx context.Context, program string) error {
 
 // Return undoes Take. It leaves an OLLAMA_HOST that the user has set or changed. If the user does not quit the app, Ollama has port 11434
 // again from the next login, and Return says so.
-func (m AppMove) Return(ctx context.Context) error { return m.giveBack(ctx, "") }
+func (m AppMove) Return(ctx context.Context) error { return m.giveBack(ctx, "", moveBackPurpose) }
 
-// giveBack is Return. program is the path of an app that was running earlier, or "".
-func (m AppMove) giveBack(ctx context.Context, program string) error {
+// giveBack is Return. program is the path of an app that was running earlier, or "". purpose is that of awaitQuit.
+func (m AppMove) giveBack(ctx context.Context, program, purpose string) error {
 	state, err := m.Desktop.Look(ctx)
 	if err != nil || state.Stage == AppUnmoved {
 		return err
@@ -158,7 +165,7 @@ func (m AppMove) giveBack(ctx context.Context, program string) error {
 		return err
 	}
 
-	if err := m.restartUnmoved(ctx, state, program); err != nil {
+	if err := m.restartUnmoved(ctx, state, program, purpose); err != nil {
 		return err
 	}
 	if state.Stage == AppMoved {
@@ -169,12 +176,12 @@ func (m AppMove) giveBack(ctx context.Context, program string) error {
 }
 
 // restartUnmoved frees port 11434, and starts the app there unless the user had quit it before any move.
-func (m AppMove) restartUnmoved(ctx context.Context, before AppState, program string) error {
+func (m AppMove) restartUnmoved(ctx context.Context, before AppState, program, purpose string) error {
 	// An exposed Ollama is on port 11434 too, but its chat window may still connect to the old OLLAMA_HOST.
 	isBack := before.Usual == HeldByOllama || before.Usual == HeldByStartingOllama
 	var quitErr error
 	if before.IsRunning && !isBack {
-		quitErr = m.awaitQuit(ctx, "To move Ollama back to port 11434")
+		quitErr = m.awaitQuit(ctx, purpose)
 	}
 	if ctx.Err() != nil {
 		return errors.New("interrupted: repeat this command to finish moving Ollama back to port 11434")
@@ -200,6 +207,7 @@ func (m AppMove) startUnmoved(ctx context.Context, program string) {
 
 	state, err := m.Desktop.Look(ctx)
 	if err == nil && state.Usual == HeldByNobody && m.Desktop.StartApp(program) == nil {
+		fmt.Fprintln(m.Out, "Ollama is starting on port 11434...")
 		state, _ = m.await(ctx, appStartTimeout, responds)
 	}
 
@@ -226,8 +234,6 @@ func (m AppMove) awaitQuit(ctx context.Context, purpose string) error {
 	if state.IsRunning {
 		return errAppStillRuns
 	}
-
-	fmt.Fprintln(m.Out, "Ollama has quit. Starting it again...")
 	return nil
 }
 

@@ -29,6 +29,8 @@ type fakePC struct {
 	started   time.Time
 	quitsAt   time.Time
 
+	silentUntil time.Time // until then the node has port 11434 but does not respond, as while it starts
+
 	isExposed    bool
 	cannotMove   bool // Ollama's server fails on port 11433
 	ignoresUs    bool // the user never quits the app
@@ -39,6 +41,8 @@ type fakePC struct {
 	lastSeen     AppState
 	harms        []string
 	output       strings.Builder
+
+	writesWhileStopped []string
 }
 
 // newFakePC returns a PC whose app has been running for a while.
@@ -83,6 +87,9 @@ func (pc *fakePC) step(name string) error {
 }
 
 func (pc *fakePC) Write(text []byte) (int, error) {
+	if !pc.state().IsRunning {
+		pc.writesWhileStopped = append(pc.writesWhileStopped, string(text))
+	}
 	if strings.Contains(string(text), "Quit Ollama") && !pc.ignoresUs {
 		pc.quits++
 		pc.quitsAt = time.Now().Add(fakeQuitTime)
@@ -114,6 +121,9 @@ func (pc *fakePC) state() AppState {
 
 	if pc.takePort && s.Moved != HeldByNobody {
 		s.Usual = HeldByNode
+		if time.Now().Before(pc.silentUntil) {
+			s.Usual = HeldByStranger
+		}
 	}
 	return s
 }

@@ -20,9 +20,6 @@ const (
 	AppMoved   AppStage = "moved"
 )
 
-// AppMoveWasInterrupted reports whether this user has an AppMove that `install` must finish or undo.
-func AppMoveWasInterrupted() bool { return RecordedAppStage() == AppMoving }
-
 // PortHolder is the kind of program that listens on one of Ollama's two ports.
 type PortHolder int
 

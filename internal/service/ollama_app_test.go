@@ -56,6 +56,22 @@ func TestATakeoverMovesTheAppOrPutsEverythingBack(t *testing.T) {
 	}
 }
 
+// The classic console blocks a write while the user has selected text in it.
+func TestNothingIsWrittenWhileOllamaWaitsForItsRestart(t *testing.T) {
+	for _, tc := range takeovers {
+		synctest.Test(t, func(t *testing.T) {
+			pc := newFakePC()
+			tc.prepare(pc)
+
+			_ = pc.move().Take(t.Context())
+			_ = pc.move().Return(t.Context())
+			if len(pc.writesWhileStopped) > 0 {
+				t.Errorf("%s: got the writes %q while Ollama was stopped, want none", tc.name, pc.writesWhileStopped)
+			}
+		})
+	}
+}
+
 // repairs are what the user may do after closing the window, with the results that each may have.
 var repairs = map[string]struct {
 	run  func(AppMove, context.Context) error
@@ -124,6 +140,20 @@ func TestARepairWaitsForTheServerOfAnAppThatHasJustStarted(t *testing.T) {
 
 		if err := script.Resume(t.Context()); err != nil || pc.summary() != "cluster" {
 			t.Errorf("got %s and %v, want cluster", pc.summary(), err)
+		}
+	})
+}
+
+func TestARepairWaitsForANodeThatIsSlowToRespond(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		pc := &fakePC{stage: AppMoving, userHost: AppHost, takePort: true}
+		pc.logIn()
+		pc.silentUntil = time.Now().Add(30 * time.Second)
+
+		script := pc.move()
+		script.Attended = false
+		if err := script.Resume(t.Context()); err != nil || pc.summary() != "cluster" {
+			t.Errorf("got %v and %q, want the move finished", err, pc.summary())
 		}
 	})
 }

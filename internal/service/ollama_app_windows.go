@@ -69,8 +69,8 @@ func (windowsDesktop) Look(ctx context.Context) (AppState, error) {
 	if err != nil {
 		return state, fmt.Errorf("list open ports: %w", err)
 	}
-	state.Usual = holderOf(11434, sockets, portkeeper.Identify(ctx, netx.System{}, portkeeper.Usual))
-	state.Moved = holderOf(11433, sockets, portkeeper.Identify(ctx, netx.System{}, portkeeper.Moved))
+	state.Usual = holderOf(11434, sockets, portkeeper.Identify(ctx, netx.System{}, netx.UsualOllama))
+	state.Moved = holderOf(11433, sockets, portkeeper.Identify(ctx, netx.System{}, netx.MovedOllama))
 	return state, nil
 }
 
@@ -99,7 +99,8 @@ func (windowsDesktop) SetHost(value string) error {
 }
 
 func (windowsDesktop) StartApp(program string) error {
-	// Without inheritance, Windows builds the environment from the registry, as it does at login.
+	// Without inheritance, Windows builds the environment from the registry, as it does at login. If Explorer has to start the app, it passes
+	// on its own environment, which it has rebuilt in the same way at SetHost's announcement.
 	environment, err := loginEnvironment()
 	if err != nil {
 		return fmt.Errorf("read your environment variables: %w", err)

@@ -3,18 +3,12 @@ package service
 import (
 	"errors"
 	"fmt"
-	"os"
-	"os/exec"
 	"os/user"
-	"path/filepath"
-	"syscall"
 	"unicode/utf16"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/registry"
-
-	"github.com/ollamamax/ollamamax/internal/lib/process"
 )
 
 // These are keys below HKEY_CURRENT_USER.
@@ -63,13 +57,15 @@ func deleteValue(path, name string) error {
 	return err
 }
 
-// addToApps creates or changes the entry in Windows' list of installed apps.
+// addToApps creates or changes the entry in Windows' list of installed apps, and that in the user's Start menu. DisplayIcon is the program.
 func addToApps(values map[string]string) error {
 	key, _, err := registry.CreateKey(registry.CURRENT_USER, appKey, registry.SET_VALUE)
 	if err != nil {
 		return err
 	}
 	defer key.Close()
+
+	usersStartMenu.add(values["DisplayIcon"])
 
 	errs := []error{key.SetDWordValue("NoModify", 1), key.SetDWordValue("NoRepair", 1)}
 	for name, value := range values {
@@ -79,6 +75,7 @@ func addToApps(values map[string]string) error {
 }
 
 func removeFromApps() error {
+	usersStartMenu.remove()
 	if err := registry.DeleteKey(registry.CURRENT_USER, appKey); !errors.Is(err, registry.ErrNotExist) {
 		return err
 	}
@@ -170,22 +167,12 @@ func sessionText(property uintptr) string {
 	return windows.UTF16PtrToString(text)
 }
 
-// deleteWhenEnded leaves a windowless cmd.exe behind, which tries for an hour to delete a running program.
-func deleteWhenEnded(program string) error {
-	system, err := windows.GetSystemDirectory()
+// deleteAtBoot has Windows delete a running program at the next boot. Only an administrator may ask for that. A helper process that waits
+// for the program's end would serve everybody, but virus scanners take it for malware that covers its tracks.
+func deleteAtBoot(program string) error {
+	path, err := windows.UTF16PtrFromString(program)
 	if err != nil {
 		return err
 	}
-
-	// The paths are in variables that cmd.exe expands after it has parsed the line, so that no character of theirs has a meaning.
-	// Its only way to wait without a keyboard is ping.
-	const script = `for /l %i in (1,1,1800) do @("!OLD_PAUSE!" -n 3 127.0.0.1 & del /f /q "!OLD_PROGRAM!" & if not exist "!OLD_PROGRAM!" exit)`
-	cmd := exec.Command(filepath.Join(system, "cmd.exe"))
-	cmd.SysProcAttr = &syscall.SysProcAttr{CmdLine: `cmd.exe /d /v:on /c ` + script}
-	cmd.Dir = system
-	cmd.Env = append(os.Environ(), "OLD_PROGRAM="+program, "OLD_PAUSE="+filepath.Join(system, "ping.exe"))
-	if err := process.Background(cmd).Start(); err != nil {
-		return err
-	}
-	return cmd.Process.Release()
+	return windows.MoveFileEx(path, nil, windows.MOVEFILE_DELAY_UNTIL_REBOOT)
 }

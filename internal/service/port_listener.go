@@ -4,6 +4,8 @@ import (
 	"errors"
 	"net"
 	"os"
+
+	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
 var errTakeoverRemoved = errors.New("the takeover was removed from ollama.service, so Ollama gets port 11434 back")
@@ -43,7 +45,7 @@ func needsPortBack() bool {
 		return false
 	}
 
-	conn, err := net.Dial("tcp", MovedOllama)
+	conn, err := net.Dial("tcp", netx.MovedOllama)
 	if err == nil {
 		_ = conn.Close()
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/ollama/ollama/envconfig"
 
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
+	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
 // When the node takes over Ollama's port, Ollama is moved to another one at each of its starts. These files describe the last move.
@@ -90,7 +91,7 @@ func (s Service) move(ctx context.Context, port Port) error {
 	if err := writePublic(takenPort, []byte(strings.Join(port.lines(), "\n"))); err != nil {
 		return err
 	}
-	if err := writePublic(movedEnvironment, []byte("OLLAMA_HOST="+MovedOllama+"\n")); err != nil {
+	if err := writePublic(movedEnvironment, []byte("OLLAMA_HOST="+netx.MovedOllama+"\n")); err != nil {
 		return err
 	}
 

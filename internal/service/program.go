@@ -14,10 +14,10 @@ import (
 )
 
 // Windows can rename a running program, but can neither replace nor delete it. So such a program is set aside under a name of its own,
-// and is deleted when it has ended.
+// and is deleted later.
 
 const (
-	// copyMark ends the name of a file that Install puts beside its copy of the program. Uninstall removes only a program with such a file.
+	// copyMark ends the name of a file that CopyProgram puts beside its copy. RemoveFiles removes only a program with such a file.
 	copyMark = ".installed-by-itself"
 
 	oldSuffix = ".old"  // follows the program's name in that of a replaced program; versions up to 0.9.0 add nothing more
@@ -37,7 +37,7 @@ func (s Service) CopyProgram() error {
 	if err := os.MkdirAll(filepath.Dir(s.Program), 0o755); err != nil {
 		return fmt.Errorf("copy program: %w", err)
 	}
-	// A program that somebody else has put there gets no mark, so that Uninstall leaves it.
+	// A program that somebody else has put there gets no mark, so that RemoveFiles leaves it.
 	if _, err := os.Lstat(s.Program); errors.Is(err, os.ErrNotExist) {
 		if err := os.WriteFile(s.Program+copyMark, nil, 0o644); err != nil {
 			return fmt.Errorf("copy program: %w", err)
@@ -82,7 +82,7 @@ func setAside(program string) (aside string, err error) {
 }
 
 // discardOldPrograms deletes the replaced programs and unfinished copies beside the service's program. One that still runs, such as this
-// process or `logs --follow` in another terminal, moves to the temporary folder and is deleted when it has ended.
+// process or `logs --follow` in another terminal, moves to the temporary folder, which Windows cleans up.
 // What cannot be deleted harms nothing, and the next installation tries again.
 func (s Service) discardOldPrograms() {
 	if runtime.GOOS != "windows" {
@@ -103,7 +103,7 @@ func (s Service) discardOldPrograms() {
 		if sharedfile.Rename(file, moved) == nil {
 			file = moved
 		}
-		_ = deleteWhenEnded(file)
+		_ = deleteAtBoot(file)
 	}
 }
 

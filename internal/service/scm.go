@@ -112,6 +112,7 @@ func (scm) start(ctx context.Context, s Service, handle service.Service, rights 
 			return err
 		}
 	}
+	machinesStartMenu.add(s.Program)
 	return errors.Join(handle.Start(), setOnPath(filepath.Dir(s.Program), true))
 }
 
@@ -188,6 +189,7 @@ func (m scm) uninstall(_ context.Context, s Service) error {
 	// Stop fails if the service is not running.
 	_ = handle.Stop()
 
+	machinesStartMenu.remove()
 	err = errors.Join(setOnPath(filepath.Dir(s.Program), false), removeIfThere(m.pathFile()))
 	if !m.installed(s) {
 		return err

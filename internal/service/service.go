@@ -6,8 +6,8 @@
 //   - Windows: either a per-user installation, which starts at login under the account that runs Ollama's app, or a service with its own
 //     account. That uses the Ollama of the user who is logged in; ollama.go says what it cannot do.
 //
-// Install can be repeated: it replaces the program and restarts it. If Install fails, repeat it. Uninstall removes what Install made, but
-// no models.
+// CopyProgram and Activate install or upgrade a service. Deactivate and RemoveFiles remove what they have made, but no models. Each can be
+// repeated if it fails. Package setup decides when they run.
 //
 // systemd.go, launchd.go, scm.go and per_user.go have the managers. All are built on every system, so that their tests run everywhere.
 // connect.go has the service of a machine that is only a client, and port.go takes over Ollama's port. Start reading at Here.
@@ -44,11 +44,11 @@ type Service struct {
 	Log string
 	// Restart is the command that restarts the service.
 	Restart string
-	// Suspends makes Install give the service on Linux the right to put the machine to sleep. It always gets the right to forbid sleep.
+	// Suspends makes Activate give the service on Linux the right to put the machine to sleep. It always gets the right to forbid sleep.
 	Suspends bool
-	// Files are the names of the service's own files in Data. On Windows, Install gives it the rights for them.
+	// Files are the names of the service's own files in Data. On Windows, Activate gives it the rights for them.
 	Files []string
-	// StopTime is the longest that the node takes to stop. On macOS, Install tells it to launchd, which cannot learn it later.
+	// StopTime is the longest that the node takes to stop. On macOS, Activate tells it to launchd, which cannot learn it later.
 	StopTime time.Duration
 	// Version is the program's version, for the list of installed apps on Windows.
 	Version string
@@ -134,43 +134,27 @@ func (s Service) RunsAs(who InstallingUser) (InstallingUser, error) {
 	return InstallingUser{Name: Name, Home: u.HomeDir, UID: uid}, err
 }
 
-// Install creates or changes the service, and restarts it. A node's configuration file must exist.
-func (s Service) Install(ctx context.Context, who InstallingUser) error {
-	if err := s.CopyProgram(); err != nil {
-		return err
-	}
-	return s.Activate(ctx, who)
-}
-
-// Activate is the part of Install that follows CopyProgram.
+// Activate creates or changes the service, and restarts it. It follows CopyProgram. A node's configuration file must exist.
 func (s Service) Activate(ctx context.Context, who InstallingUser) error {
 	// The replaced program has ended only after the restart.
 	defer s.discardOldPrograms()
 	return s.manager.install(ctx, s, who)
 }
 
-// Uninstall stops the service and removes it. From the data directory, it removes only the files with these names. It reports whether other
-// files remain there.
-func (s Service) Uninstall(ctx context.Context, names []string) (stays bool, err error) {
-	if err := s.Deactivate(ctx); err != nil {
-		return false, err
-	}
-	return s.RemoveFiles(names)
-}
-
 // Deactivate stops the service, and removes it from its manager and from the PATH. All files stay.
 func (s Service) Deactivate(ctx context.Context) error { return s.manager.uninstall(ctx, s) }
 
-// RemoveFiles is the part of Uninstall that follows Deactivate. The program goes last, so that it can repeat a removal that has failed.
+// RemoveFiles follows Deactivate. From the data directory, it removes only the files with these names, and reports whether others remain
+// there. The program goes last, so that it can repeat a removal that has failed.
 func (s Service) RemoveFiles(names []string) (stays bool, err error) {
-	var errs []error
+	// A file that cannot be deleted keeps those after it, so that a node never has its membership without its identity.
 	for _, name := range names {
-		errs = append(errs, sharedfile.RemoveAll(filepath.Join(s.Data, name)))
-	}
-	if err := errors.Join(errs...); err != nil {
-		return false, err
+		if err := sharedfile.RemoveAll(filepath.Join(s.Data, name)); err != nil {
+			return false, err
+		}
 	}
 
+	var errs []error
 	if m, is := s.manager.(perUser); is {
 		errs = append(errs, removeIfThere(filepath.Join(m.folder, markFile)), removeFromApps())
 	}

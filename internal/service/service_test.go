@@ -90,7 +90,7 @@ func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 				write(s.Program, tc.had)
 			}
 			for range 2 { // an upgrade is an installation too
-				if err := s.Install(t.Context(), InstallingUser{}); err != nil {
+				if err := errors.Join(s.CopyProgram(), s.Activate(t.Context(), InstallingUser{})); err != nil {
 					t.Fatal(err)
 				}
 			}
@@ -101,7 +101,7 @@ func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 			if tc.keepsModel {
 				write(filepath.Join(s.Data, "models", "blobs", "m"), "weights")
 			}
-			stays, err := s.Uninstall(t.Context(), []string{"raft", "spool"})
+			stays, err := s.RemoveFiles([]string{"raft", "spool"})
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -112,6 +112,19 @@ func TestUninstallRemovesWhatInstallMadeAndNothingElse(t *testing.T) {
 				t.Errorf("program: %v, agreed state: %v, model: %v, stays: %v", program, raft, model, stays)
 			}
 		})
+	}
+}
+
+func TestAFileThatCannotBeDeletedKeepsThoseAfterIt(t *testing.T) {
+	s := Service{Program: filepath.Join(t.TempDir(), "ollamamax"), Data: t.TempDir()}
+	identity := filepath.Join(s.Data, "identity.key")
+	if err := os.WriteFile(identity, nil, 0o600); err != nil {
+		t.Fatal(err)
+	}
+
+	_, err := s.RemoveFiles([]string{"no file has this name\x00", "identity.key"})
+	if _, statErr := os.Stat(identity); err == nil || statErr != nil {
+		t.Errorf("got %v, and %v for the identity, want an error and the file", err, statErr)
 	}
 }
 

@@ -27,6 +27,6 @@ func addToApps(map[string]string) error { return errors.ErrUnsupported }
 
 func removeFromApps() error { return nil }
 
-func deleteWhenEnded(string) error { return errors.ErrUnsupported }
+func deleteAtBoot(string) error { return errors.ErrUnsupported }
 
 func reportStopping(uint32, time.Duration) {}

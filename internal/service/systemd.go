@@ -13,14 +13,15 @@ import (
 	"syscall"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/process"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
 const (
-	// unitHead begins a unit file that Install has made.
+	// unitHead begins a unit file that Activate has made.
 	unitHead = `# Made by "ollamamax install", `
-	// accountComment is the comment of a user account that Install has made.
+	// accountComment is the comment of a user account that Activate has made.
 	accountComment = "made by ollamamax install"
 )
 
@@ -132,12 +133,8 @@ func (m systemd) install(ctx context.Context, s Service, who InstallingUser) err
 
 // start writes the unit file, and enables and restarts the service.
 func (systemd) start(ctx context.Context, s Service, content string) error {
-	// systemd ignores a file with this name.
-	temp := filepath.Join(filepath.Dir(unitFile(s)), "."+s.name()+".new")
-	if err := os.WriteFile(temp, []byte(content), 0o644); err != nil {
-		return err
-	}
-	if err := sharedfile.Rename(temp, unitFile(s)); err != nil {
+	// A unit file that a power cut has left empty would count as somebody else's, and no command could be repeated.
+	if err := atomicfile.WriteShared(unitFile(s), []byte(content)); err != nil {
 		return err
 	}
 

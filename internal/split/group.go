@@ -76,14 +76,7 @@ func newGroup(ctx context.Context, deps Deps, key string, m cluster.Model, all f
 	return g
 }
 
-func (g *group) ended() bool {
-	select {
-	case <-g.done:
-		return true
-	default:
-		return false
-	}
-}
+func (g *group) ended() bool { return periodic.IsClosed(g.done) }
 
 func (g *group) setState(s state) {
 	g.mu.Lock()
@@ -191,9 +184,7 @@ func (g *group) run() {
 		g.setState(state{err: err, at: time.Now()})
 
 		// The first retries come sooner, because a node that is starting does not know its files yet.
-		select {
-		case <-g.ctx.Done():
-		case <-time.After(failureFresh):
+		if periodic.Sleep(g.ctx, failureFresh) {
 			g.awaitRequest(known, min(time.Since(began), planEvery))
 		}
 	}

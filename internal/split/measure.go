@@ -39,11 +39,11 @@ func (m *Meter) fetchSpeed(ctx context.Context, id cluster.NodeID) (speed float6
 }
 
 // serveSpeed responds to fetchSpeed, and closes the stream.
-func serveSpeed(conn net.Conn) {
+func serveSpeed(conn net.Conn, speed float64) {
 	defer conn.Close()
 	conn.SetDeadline(time.Now().Add(measureTimeout))
 	// If the write fails, the other node assumes a typical speed.
-	_ = binary.Write(conn, binary.BigEndian, ReadSpeed())
+	_ = binary.Write(conn, binary.BigEndian, speed)
 }
 
 // ReadSpeed estimates how many bytes of weights a second an engine reads now if it computes on this machine's CPU. An engine needs

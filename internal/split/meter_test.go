@@ -35,7 +35,7 @@ func (h *fakeHost) Dial(_ context.Context, id cluster.NodeID, _ string) (net.Con
 	}
 	near, far := net.Pipe()
 	if link.RoundTrip < time.Hour {
-		go serveSpeed(far)
+		go serveSpeed(far, 20e9)
 	}
 	return near, nil
 }
@@ -61,10 +61,11 @@ func TestAMeterFillsInWhatPlansNeed(t *testing.T) {
 		}
 		view := cluster.NewView("lead", time.Now(), []*cluster.Node{&gpu})
 		meter := NewMeter(host, host)
+		meter.readSpeed = func() float64 { return 30e9 }
 		for range 2 {
 			machines := []Machine{{ID: "lead"}, {ID: "near", Lendable: 1}, {ID: "silent", Lendable: 1}, {ID: "gpu", Lendable: 1}, {ID: "lends nothing"}}
 			meter.Fill(t.Context(), view, machines)
-			if head, near := machines[0], machines[1]; head.Speed <= 0 || head.Link != (Link{}) || near.Speed <= 0 || near.Link != host.links["near"] {
+			if head, near := machines[0], machines[1]; head.Speed != 30e9 || head.Link != (Link{}) || near.Speed != 20e9 || near.Link != host.links["near"] {
 				t.Errorf("lead %+v, near %+v", head, near)
 			}
 			want := []Machine{

@@ -103,10 +103,8 @@ func (r *Runner) Run(ctx context.Context) {
 
 	for {
 		r.reconcile(ctx, &running)
-		select {
-		case <-ctx.Done():
+		if !ticker.Wait(ctx) {
 			return
-		case <-ticker.C:
 		}
 	}
 }

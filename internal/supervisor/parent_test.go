@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 	"github.com/ollamamax/ollamamax/internal/portproxy"
@@ -20,11 +21,11 @@ var errMistake = errors.New("line 3 has a mistake")
 
 func TestThePortWorksFromTheLoginAndAfterAKill(t *testing.T) {
 	onPC(t, func(p *pc) {
-		p.startOllama(portkeeper.Moved)
+		p.startOllama(netx.MovedOllama)
 		p.startParent(false)
 		time.Sleep(time.Second)
 		p.wantServer("before the node is up", "ollama")
-		p.want("what Identify finds", portkeeper.Identify(p.t.Context(), p.user, portkeeper.Usual), portkeeper.StandIn)
+		p.want("what Identify finds", portkeeper.Identify(p.t.Context(), p.user, netx.UsualOllama), portkeeper.StandIn)
 
 		closedTime := p.watchPort()
 		time.Sleep(5 * time.Second)
@@ -49,7 +50,7 @@ func TestTheHandBackCutsNoResponseAndLeavesNoClientOnTheBypass(t *testing.T) {
 
 		keepsAlive := &http.Transport{DialContext: p.user.Dial}
 		defer keepsAlive.CloseIdleConnections()
-		urls := []string{"http://" + portkeeper.Usual, "http://" + portkeeper.AppClients}
+		urls := []string{"http://" + netx.UsualOllama, "http://" + portkeeper.AppClients}
 		for _, url := range urls {
 			p.want("who responds at "+url+" without a node", get(keepsAlive, url), "ollama")
 		}
@@ -119,16 +120,16 @@ func TestTheParentLeavesThePortAloneUnlessItIsTakenFromAMovedOllama(t *testing.T
 			p.change(func() { p.mistake = errMistake })
 			read(p, &p.node).kill()
 			time.Sleep(time.Minute)
-			p.want("what listens before Ollama was seen", portkeeper.Identify(p.t.Context(), p.user, portkeeper.Usual), portkeeper.Nothing)
+			p.want("what listens before Ollama was seen", portkeeper.Identify(p.t.Context(), p.user, netx.UsualOllama), portkeeper.Nothing)
 
-			moved := p.startOllama(portkeeper.Moved)
+			moved := p.startOllama(netx.MovedOllama)
 			time.Sleep(time.Second)
-			p.want("what listens beside it", portkeeper.Identify(p.t.Context(), p.user, portkeeper.Usual), portkeeper.StandIn)
+			p.want("what listens beside it", portkeeper.Identify(p.t.Context(), p.user, netx.UsualOllama), portkeeper.StandIn)
 
 			moved.kill()
-			p.startOllama(portkeeper.Usual)
+			p.startOllama(netx.UsualOllama)
 			time.Sleep(70 * time.Second)
-			p.want("what listens in the end", portkeeper.Identify(p.t.Context(), p.user, portkeeper.Usual), portkeeper.Ollama)
+			p.want("what listens in the end", portkeeper.Identify(p.t.Context(), p.user, netx.UsualOllama), portkeeper.Ollama)
 		})
 	})
 }
@@ -150,7 +151,7 @@ func TestTheAppsClientsFollowAnOllamaThatIsBackOnItsPort(t *testing.T) {
 		p.want("who responds after a kill", p.get(portkeeper.AppClients, "/"), "ollama")
 
 		exposed.kill()
-		p.startOllama(portkeeper.Moved)
+		p.startOllama(netx.MovedOllama)
 		time.Sleep(10 * time.Second)
 		p.want("who responds when Ollama has moved again", p.get(portkeeper.AppClients, "/"), "ollama")
 		p.wantServer("when Ollama has moved again", "ollama")
@@ -292,7 +293,7 @@ func TestAFailedRestartLeavesANodeRunning(t *testing.T) {
 func TestTheParentGuardsThePortAsTheProxyDoes(t *testing.T) {
 	onPC(t, func(p *pc) {
 		p.address = "0.0.0.0:11434"
-		ollama := p.startOllama(portkeeper.Moved)
+		ollama := p.startOllama(netx.MovedOllama)
 		p.startParent(false)
 		time.Sleep(time.Second)
 

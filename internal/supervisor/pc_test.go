@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 )
@@ -61,7 +62,7 @@ type program struct {
 // onPC runs a test on a PC whose configuration takes the port, and where nothing runs yet.
 func onPC(t *testing.T, test func(*pc)) {
 	synctest.Test(t, func(t *testing.T) {
-		p := &pc{t: t, net: memnet.New(), runDir: t.TempDir(), holders: map[lockName]*holder{}, address: portkeeper.Usual}
+		p := &pc{t: t, net: memnet.New(), runDir: t.TempDir(), holders: map[lockName]*holder{}, address: netx.UsualOllama}
 		p.host = p.net.AddHost("pc")
 		p.user = p.newProgram()
 		defer func() {
@@ -269,7 +270,7 @@ func (p *pc) runNode(self *program) {
 
 // login starts Ollama and a parent, and waits until the node serves.
 func (p *pc) login() (parent *program) {
-	p.startOllama(portkeeper.Moved)
+	p.startOllama(netx.MovedOllama)
 	parent = p.startParent(false)
 	time.Sleep(5 * time.Second)
 	p.wantServer("after the login", "node")
@@ -303,7 +304,7 @@ func (p *pc) get(address, path string) string {
 // stream begins a slow response on Ollama's port.
 func (p *pc) stream() (who <-chan string) {
 	result := make(chan string, 1)
-	go func() { result <- p.get(portkeeper.Usual, "/stream") }()
+	go func() { result <- p.get(netx.UsualOllama, "/stream") }()
 	synctest.Wait()
 	return result
 }
@@ -318,7 +319,7 @@ func (p *pc) watchPort() (closedTime func() time.Duration) {
 		periodic.Every(ctx, step, func() {
 			// A hand-over takes no virtual time, so it must be over before the try.
 			time.Sleep(time.Microsecond)
-			conn, err := p.user.Dial(context.Background(), "tcp", portkeeper.Usual)
+			conn, err := p.user.Dial(context.Background(), "tcp", netx.UsualOllama)
 			if err != nil {
 				closed += step
 				return
@@ -342,7 +343,7 @@ func (p *pc) want(what string, got, want any) {
 
 func (p *pc) wantServer(when, who string) {
 	p.t.Helper()
-	p.want("who responds on port 11434 "+when, p.get(portkeeper.Usual, "/"), who)
+	p.want("who responds on port 11434 "+when, p.get(netx.UsualOllama, "/"), who)
 }
 
 func (p *pc) wantLogged(text string) {

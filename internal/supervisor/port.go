@@ -72,7 +72,7 @@ func (p *port) takeTurn(ctx context.Context, address string) {
 
 	ctx, cancel := untilEither(ctx, held.wanted)
 	defer cancel()
-	ollama := portkeeper.Moved
+	ollama := netx.MovedOllama
 	portkeeper.New(address, portkeeper.Deps{
 		Log:     p.log,
 		Network: p.network,

@@ -27,8 +27,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/netx"
+	"github.com/ollamamax/ollamamax/internal/netx/httppool"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
-	"github.com/ollamamax/ollamamax/internal/netx/roundtrip"
 	"github.com/ollamamax/ollamamax/internal/schedule"
 )
 
@@ -42,7 +42,7 @@ type machine struct {
 	day       *day
 	all       []*machine
 	api, mesh *memoryListener // where clients and the other nodes connect
-	peers     *roundtrip.Client
+	peers     *httppool.Transport
 	view      atomic.Pointer[cluster.View]
 	changed   chan struct{}
 
@@ -109,7 +109,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	}
 	m.signals = m.watch(t)
 	connect(m.engine, beside)
-	m.peers = roundtrip.New(roundtrip.Config{MaxIdle: 4096, IdleTimeout: 90 * time.Second, Dial: m.dial})
+	m.peers = httppool.New(httppool.Config{Dial: m.dial})
 	m.scheduler, err = schedule.New(cfg.Schedule.Config, cfg.Gateway.Queue, schedule.Deps{View: m.view.Load, Busy: func(string) int { return m.engine.Busy() }, Freed: m.announceSlots})
 	if err != nil {
 		t.Fatal(err)
@@ -159,8 +159,8 @@ func (m *machine) watch(t *testing.T) (w *signals.Watch) {
 
 // connect makes an engine.Engine use pipes, because a socket would stop the virtual time. It replaces an unexported field.
 func connect(e *engine.Engine, to *memoryListener) {
-	client := roundtrip.New(roundtrip.Config{MaxIdle: 1024, IdleTimeout: 90 * time.Second, Dial: func(ctx context.Context, _ string) (net.Conn, error) { return to.dial(ctx) }})
-	*(**roundtrip.Client)(reflect.ValueOf(e).Elem().FieldByName("client").Addr().UnsafePointer()) = client
+	client := httppool.New(httppool.Config{Dial: func(ctx context.Context, _ string) (net.Conn, error) { return to.dial(ctx) }})
+	*(**httppool.Transport)(reflect.ValueOf(e).Elem().FieldByName("client").Addr().UnsafePointer()) = client
 }
 
 func (m *machine) notifyChange() {
@@ -251,7 +251,8 @@ func (m *machine) isLate() bool {
 }
 
 // dial connects to another node.
-func (m *machine) dial(ctx context.Context, id string) (net.Conn, error) {
+func (m *machine) dial(ctx context.Context, addr string) (net.Conn, error) {
+	id, _, _ := net.SplitHostPort(addr)
 	i := slices.IndexFunc(m.all, func(other *machine) bool { return string(other.id) == id })
 	if m.cutOff(m.all[i]) {
 		select {

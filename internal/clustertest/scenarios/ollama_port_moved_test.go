@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/portkeeper"
 )
 
@@ -21,7 +22,7 @@ func TestAnAppGetsItsPortBackWhileStreamsContinue(t *testing.T) {
 			s.Config.ApplyTakePort()
 		})
 		pc.StopEngine()
-		quitApp := c.Serve(pc.Host, portkeeper.Moved, pc.Engine)
+		quitApp := c.Serve(pc.Host, netx.MovedOllama, pc.Engine)
 		pc.Start()
 		c.AwaitSettled()
 		send := func(address, host string) *http.Response {
@@ -36,7 +37,7 @@ func TestAnAppGetsItsPortBackWhileStreamsContinue(t *testing.T) {
 		}
 
 		// Only the listener on loopback checks the Host.
-		for address, want := range map[string]int{portkeeper.Usual: 200, portkeeper.AppClients: 403} {
+		for address, want := range map[string]int{netx.UsualOllama: 200, portkeeper.AppClients: 403} {
 			response := send(address, "pc.example")
 			response.Body.Close()
 			if response.StatusCode != want {
@@ -46,7 +47,7 @@ func TestAnAppGetsItsPortBackWhileStreamsContinue(t *testing.T) {
 
 		quitApp()
 		time.Sleep(58 * time.Second)
-		streams := []*http.Response{send(portkeeper.Usual, ""), send(portkeeper.AppClients, "localhost:11433")}
+		streams := []*http.Response{send(netx.UsualOllama, ""), send(portkeeper.AppClients, "localhost:11433")}
 		c.AwaitWithin(10*time.Second, "the node releases the port", func() bool { return strings.Contains(pc.Log(), "releasing port") })
 		time.Sleep(time.Second)
 		pc.StartEngine()
@@ -63,7 +64,7 @@ func TestAnAppGetsItsPortBackWhileStreamsContinue(t *testing.T) {
 
 		c.AwaitWithin(5*time.Second, "the cluster uses the Ollama on port 11434", func() bool {
 			engine := other.Sees(pc.Name).Engine
-			return engine.Condition == cluster.EngineReady && engine.Site.Address() == portkeeper.Usual
+			return engine.Condition == cluster.EngineReady && engine.Site.Address() == netx.UsualOllama
 		})
 		if got := other.Generate("mine", "Hi"); got.Status != 200 {
 			t.Errorf("got %v, want a response from the app's Ollama", got)

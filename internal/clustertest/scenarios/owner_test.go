@@ -25,15 +25,16 @@ type gamingPC struct {
 
 func startPC(c *clustertest.Cluster, options ...clustertest.Option) *gamingPC {
 	pc := &gamingPC{}
+	pc.Node = c.Start(1, append([]clustertest.Option{onGPU(24), pc.setUp}, options...)...)[0]
+	return pc
+}
+
+func (pc *gamingPC) setUp(s *clustertest.Setup) {
 	report := func(context.Context) (string, error) {
 		return fmt.Sprintf("GPU-1, A, 24576, 16000, %d, 33\n", pc.percent.Load()), nil
 	}
-	watched := func(s *clustertest.Setup) {
-		s.Machine = machinetest.New("a", "linux", "amd64", 32).Disk(500).Install("nvidia-smi", report).System()
-		s.Config.Schedule.Availability.NotAboveGPUPercent = 50
-	}
-	pc.Node = c.Start(1, append([]clustertest.Option{onGPU(24), watched}, options...)...)[0]
-	return pc
+	s.Machine = machinetest.New("a", "linux", "amd64", 32).Disk(500).Install("nvidia-smi", report).System()
+	s.Config.Schedule.Availability.NotAboveGPUPercent = 50
 }
 
 func (pc *gamingPC) runAt(percent int32, d time.Duration) {

@@ -135,7 +135,12 @@ func total(nodes ...*clustertest.Node) (sum enginetest.Stats) {
 // anyRoute is a request for the model m that fits every generating route.
 const anyRoute = `{"model":"m","prompt":"x","input":"x","max_tokens":9,"messages":[{"role":"user","content":"x"}]}`
 
+// awaitsResponse matches the two goroutines that net/http keeps for an idle connection. The reader of a response that nobody has closed
+// waits elsewhere.
+var awaitsResponse = regexp.MustCompile(`(?s)\(\*persistConn\)\.writeLoop|httppool\.\(\*conn\)\.Read.*\(\*persistConn\)\.readLoop`)
+
 // goroutines returns how many goroutines the caller's bubble has. The metric go_goroutines would count those of other tests too.
+// A pooled connection counts once, by its server's goroutine.
 func goroutines() int {
 	stacks := make([]byte, 4<<20)
 	size := runtime.Stack(stacks, true)
@@ -144,7 +149,13 @@ func goroutines() int {
 		size = runtime.Stack(stacks, true)
 	}
 	bubble := regexp.MustCompile(`synctest bubble \d+\b.`).Find(stacks) // the caller's stack comes first
-	return bytes.Count(stacks, bubble)
+	count := 0
+	for stack := range bytes.SplitSeq(stacks[:size], []byte("\n\n")) {
+		if bytes.Contains(stack, bubble) && !awaitsResponse.Match(stack) {
+			count++
+		}
+	}
+	return count
 }
 
 // awaitNothingLeft waits until no node serves a request, and the bubble has about as many goroutines as before.

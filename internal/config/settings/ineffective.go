@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"slices"
 	"strconv"
 
@@ -33,7 +34,7 @@ func (w warnings) add(name, what, remedy string) {
 
 // ineffective finds the values of the cluster and of the nodes' files that do not do what they seem to. They are no errors, because
 // a model may be pulled later, and a node may join.
-func ineffective(shared cluster.Settings, v *cluster.View, reports []Report) (all []api.SettingConflict) {
+func ineffective(shared cluster.Settings, v *cluster.View, reports []Report) []api.SettingConflict {
 	found := warnings{}
 	for _, s := range shared {
 		// Such a value is refused today, but an earlier version may have stored it.
@@ -58,11 +59,7 @@ func ineffective(shared cluster.Settings, v *cluster.View, reports []Report) (al
 		found.addModels(v, settings)
 	}
 
-	for warning := range found {
-		all = append(all, warning)
-	}
-	slices.SortFunc(all, func(a, b api.SettingConflict) int { return cmp.Compare(a.What, b.What) })
-	return all
+	return slices.SortedFunc(maps.Keys(found), func(a, b api.SettingConflict) int { return cmp.Compare(a.What, b.What) })
 }
 
 // addRouting warns of an outdated routing policy, and of weights that are not used.

@@ -59,10 +59,7 @@ func (c *Call) bodyFor(status int, record []byte) (body []byte, err error) {
 	if status == http.StatusOK {
 		value, err = c.reply.whole(record)
 	} else {
-		message := gjson.GetBytes(record, "error").Str
-		if message == "" {
-			message = string(record)
-		}
+		message := cmp.Or(gjson.GetBytes(record, "error").Str, string(record))
 		value = c.reply.errorBody(status, message)
 	}
 	if err != nil {

@@ -96,12 +96,8 @@ func hasEarlierThinking(body rawjson.Value) bool {
 }
 
 func hasRareTools(body rawjson.Value) bool {
-	for tool := range body.Get("tools").Elements {
-		if isOneOf(tool.Get("type"), "custom", "namespace") {
-			return true
-		}
-	}
-	return false
+	isRare := func(tool rawjson.Value) bool { return isOneOf(tool.Get("type"), "custom", "namespace") }
+	return dialect.ContainsElement(body.Get("tools"), isRare)
 }
 
 // hasRareItems reports whether the input has an item that only some engines take: a system message that is not the first, an
@@ -137,12 +133,8 @@ func hasRareOptions(body rawjson.Value) bool {
 }
 
 func hasSystemMessage(body rawjson.Value) bool {
-	for message := range body.Get("messages").Elements {
-		if isOneOf(message.Get("role"), systemRole) {
-			return true
-		}
-	}
-	return false
+	isSystem := func(message rawjson.Value) bool { return isOneOf(message.Get("role"), systemRole) }
+	return dialect.ContainsElement(body.Get("messages"), isSystem)
 }
 
 // amendChat rewrites the gaps of a request for chat completions. All other fields, and the response, stay as they are.

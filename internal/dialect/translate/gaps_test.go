@@ -27,3 +27,15 @@ func TestWhatAnEngineIgnoresInChatCompletionsIsNamed(t *testing.T) {
 		}
 	}
 }
+
+func TestAClientsEffortNoneIsNoGap(t *testing.T) {
+	profile := &compat.Profile{Extra: []compat.Feature{compat.TemplateArguments}, Missing: []compat.Feature{compat.EffortNone}}
+	for route, body := range map[string]string{
+		dialect.ChatCompletionsRoute: `{"reasoning_effort":"none"}`,
+		dialect.ResponsesRoute:       `{"input":"x","store":true,"reasoning":{"effort":"none"}}`,
+	} {
+		if HasGap(route, []byte(body), profile) {
+			t.Errorf("%s: got a gap, want the request to reach the engine as it is", route)
+		}
+	}
+}

@@ -3,6 +3,7 @@ package enginetest
 import (
 	"fmt"
 	"regexp"
+	"slices"
 	"strings"
 	"time"
 
@@ -173,7 +174,8 @@ func (s *Server) render(m Model, req *request) string {
 		}
 
 		b.WriteString(turnAssistant)
-		if msg.Thinking != "" {
+		isEarlier := slices.ContainsFunc(messages[i:], func(later api.Message) bool { return later.Role == "user" })
+		if msg.Thinking != "" && (!m.DropsThinking || !isEarlier) {
 			b.WriteString(thinkOpen + msg.Thinking + thinkClose)
 		}
 		b.WriteString(msg.Content)

@@ -37,15 +37,13 @@ func (v verdict) failed() bool { return !v.failingSince.IsZero() }
 // Check tests a model in this node's engine, unless it has just been tested.
 func (w *Watch) Check(ctx context.Context, r Request) Result {
 	// w.testing is a lock that allows one test or repair at a time.
-	select {
-	case w.testing <- struct{}{}:
-	case <-ctx.Done():
+	if w.testing.Acquire(ctx, 1) != nil {
 		return Result{}
 	}
 	if time.Since(w.current()[r.Model].testedAt) >= testEvery {
 		w.test(ctx, r)
 	}
-	<-w.testing
+	w.testing.Release(1)
 
 	// A failure may be the model's fault, and not this node's. The same test on another node decides that.
 	v := w.current()[r.Model]
@@ -58,12 +56,10 @@ func (w *Watch) Check(ctx context.Context, r Request) Result {
 
 // Repair reloads the models that have failed the test, and tests them again.
 func (w *Watch) Repair(ctx context.Context, models []string) error {
-	select {
-	case w.testing <- struct{}{}:
-	case <-ctx.Done():
+	if w.testing.Acquire(ctx, 1) != nil {
 		return context.Cause(ctx)
 	}
-	defer func() { <-w.testing }()
+	defer w.testing.Release(1)
 
 	var failures error
 	for _, model := range models {

@@ -19,6 +19,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
@@ -57,7 +59,7 @@ type Deps struct {
 type Watch struct {
 	deps     Deps
 	suspects chan suspect
-	testing  chan struct{} // has a value during a test or a repair
+	testing  *semaphore.Weighted // held during a test or a repair
 
 	mu       sync.Mutex
 	verdicts map[string]verdict // by CanonicalModel
@@ -75,7 +77,7 @@ func New(deps Deps) *Watch {
 	return &Watch{
 		deps:     deps,
 		suspects: make(chan suspect, maxQueuedSuspects),
-		testing:  make(chan struct{}, 1),
+		testing:  semaphore.NewWeighted(1),
 		verdicts: map[string]verdict{},
 	}
 }

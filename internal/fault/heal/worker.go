@@ -113,16 +113,7 @@ func (w *Worker) Run(ctx context.Context) {
 	ticker := periodic.NewTicker(ctx, checkRestEvery)
 	defer ticker.Stop()
 
-	for {
-		select {
-		case <-ctx.Done():
-			// Cancel the running remedy, and wait for it to end.
-			close(w.stopped)
-			w.working <- struct{}{}
-			return
-		case <-ticker.C:
-		}
-
+	for ticker.Wait(ctx) {
 		r := w.resting.Load()
 		if r == nil {
 			continue
@@ -132,6 +123,10 @@ func (w *Worker) Run(ctx context.Context) {
 			w.deps.Changed()
 		}
 	}
+
+	// Cancel the running remedy, and wait for it to end.
+	close(w.stopped)
+	w.working <- struct{}{}
 }
 
 // Do carries out a remedy and records it. Cancelling ctx ends only the wait: a remedy that has begun is finished even if the leader dies,

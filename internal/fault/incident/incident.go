@@ -65,16 +65,7 @@ func (w *Watcher) Run(ctx context.Context) {
 
 	ticker := periodic.NewTicker(ctx, checkEvery)
 	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			if unsaved {
-				w.save()
-			}
-			return
-		case <-ticker.C:
-		}
-
+	for ticker.Wait(ctx) {
 		facts := w.deps.Facts()
 		now := time.Now()
 		if engineVersions.note(facts.View, now) {
@@ -101,6 +92,10 @@ func (w *Watcher) Run(ctx context.Context) {
 			savedAt = now
 			unsaved = false
 		}
+	}
+
+	if unsaved {
+		w.save()
 	}
 }
 

@@ -23,6 +23,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/anomaly"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // maxScored is how many forecasts that have ended are remembered.
@@ -217,18 +218,10 @@ func (w *Watch) Forecasts() []cluster.Forecast { return *w.forecasts.Load() }
 
 // Run watches until ctx ends.
 func (w *Watch) Run(ctx context.Context) {
-	ticker := time.NewTicker(sampleEvery)
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-			// Round(0) drops the monotonic clock, which stops during a suspend.
-			w.sample(time.Now().Round(0), w.deps.Read(ctx))
-		}
-	}
+	periodic.Every(ctx, sampleEvery, func() {
+		// Round(0) drops the monotonic clock, which stops during a suspend.
+		w.sample(time.Now().Round(0), w.deps.Read(ctx))
+	})
 }
 
 // sample takes the signals of one moment.

@@ -136,7 +136,7 @@ func repeatedFailures(now time.Time, n *cluster.Node, incidents []cluster.Incide
 		isOnlyThisNode := len(i.Machines) == 1 && i.Machines[0].ID == n.ID
 
 		// An intermittent node may have incidents from nights before it counted as intermittent. Those are not failures.
-		wasSwitchedOff := n.Intermittent && (i.Class == cluster.NodeDead || i.Class == cluster.Partition)
+		wasSwitchedOff := n.Intermittent && i.Class.IsLostContact()
 		isFailure := !wasSwitchedOff && i.Severity != cluster.Notice && slices.Contains(failureClasses, i.Class)
 		if isRecent && isOnlyThisNode && isFailure {
 			failures = append(failures, i)

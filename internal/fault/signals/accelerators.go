@@ -2,6 +2,7 @@ package signals
 
 import (
 	"cmp"
+	"slices"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -131,10 +132,6 @@ func freeOnGPUs(m *cluster.Machine) (free int64, known bool) {
 
 // onlyUnified reports whether all accelerators of the engine compute in RAM.
 func onlyUnified(m *cluster.Machine) bool {
-	for _, a := range m.Accelerators {
-		if a.Use != cluster.Unused && !a.Unified {
-			return false
-		}
-	}
-	return true
+	usesVRAM := func(a cluster.Accelerator) bool { return a.Use != cluster.Unused && !a.Unified }
+	return !slices.ContainsFunc(m.Accelerators, usesVRAM)
 }

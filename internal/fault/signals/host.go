@@ -9,6 +9,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // counters are what Linux has counted since it started. Other systems have none: all are 0.
@@ -118,16 +120,8 @@ func (w *Watch) watchHeat(ctx context.Context) {
 
 // poll calls do every pollEvery, the first time at once, until ctx ends.
 func (w *Watch) poll(ctx context.Context, do func()) {
-	ticker := time.NewTicker(pollEvery)
-	defer ticker.Stop()
-
-	for ctx.Err() == nil {
-		do()
-		select {
-		case <-ctx.Done():
-		case <-ticker.C:
-		}
-	}
+	do()
+	periodic.Every(ctx, pollEvery, do)
 }
 
 // hottest looks for the sensor that is nearest to its critical temperature. It records in wasCool which sensors have ever shown

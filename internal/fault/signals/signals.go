@@ -108,13 +108,7 @@ func (w *Watch) Run(ctx context.Context) {
 
 	ticker := periodic.NewTicker(ctx, sampleEvery)
 	defer ticker.Stop()
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-
+	for ticker.Wait(ctx) {
 		now := time.Now()
 		step := now.Sub(lastAt)
 		counters := readCounters(w.deps.Root)

@@ -83,8 +83,7 @@ func (w *Caller) Follow(now time.Time, alarms, all []cluster.Incident) {
 func (w *Caller) refresh(a *alert, v *cluster.View, all []cluster.Incident, now time.Time) bool {
 	lasts := a.Fault.Ended == nil && w.deps.Lasts(a.Fault, all)
 	a.isFresh = slices.ContainsFunc(all, func(i cluster.Incident) bool { return i.ID == a.Fault.ID && i.Confirmed.Equal(now) })
-	isAboutContact := a.Fault.Class == cluster.NodeDead || a.Fault.Class == cluster.Partition
-	if isAboutContact && cluster.MayBeAwayFromHome(v.Self, v.Nodes) {
+	if a.Fault.Class.IsLostContact() && cluster.MayBeAwayFromHome(v.Self, v.Nodes) {
 		a.isFresh = false
 	}
 

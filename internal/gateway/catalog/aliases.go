@@ -47,7 +47,7 @@ func (l Lists) aliasInTags(alias Alias, own []entry) json.RawMessage {
 		return nil
 	}
 
-	name := withTag(alias.Name)
+	name := cluster.WithTag(alias.Name)
 	digest := AliasDigest(name, gjson.GetBytes(record, "digest").Str)
 	return rawjson.With(record, textField("name", name), textField("model", name), textField("digest", digest)).Bytes()
 }

@@ -6,7 +6,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"iter"
-	"strings"
 	"time"
 
 	"github.com/ollama/ollama/format"
@@ -59,7 +58,7 @@ func ReplicaToDescribe(replicas iter.Seq[cluster.Replica]) (best cluster.Replica
 
 // describe builds a model's description, with a synthetic digest. The result is the same on every node until the model changes.
 func describe(m cluster.Model) described {
-	name := withTag(m.Name)
+	name := cluster.WithTag(m.Name)
 	digest := sha256.Sum256(fmt.Appendf(nil, "%s %d %s", cluster.CanonicalModel(name), m.Size, m.Weights))
 
 	d := described{
@@ -74,15 +73,6 @@ func describe(m cluster.Model) described {
 		d.Details.ParameterSize = format.HumanNumber(n)
 	}
 	return d
-}
-
-// withTag returns a name as Ollama lists it.
-func withTag(name string) string {
-	lastSegment := name[strings.LastIndexByte(name, '/')+1:]
-	if strings.Contains(lastSegment, ":") {
-		return name
-	}
-	return name + ":latest"
 }
 
 // Digest returns the synthetic digest that the lists show for a model whose engine does not describe it.

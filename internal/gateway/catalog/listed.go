@@ -24,8 +24,7 @@ func isOutOfService(t cluster.Target) bool {
 	}
 
 	// A request waits for an engine that is starting, and wakes a sleeping machine.
-	isStarting := t.Node.Condition != cluster.Dead && t.Engine != nil && t.Engine.Condition == cluster.EngineStarting
-	return !isStarting && !t.Node.Wakeable()
+	return !t.IsStarting() && !t.Node.Wakeable()
 }
 
 // Next returns the outages in a later View.

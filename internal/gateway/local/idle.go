@@ -123,7 +123,7 @@ func (v *visit) hasEverBeenIdle(tokens int, present time.Time) bool {
 func (v *visit) expiry(tokens int) time.Time {
 	v.refresh()
 	loaded, _ := v.model.loadedIn(v.target)
-	if loaded.ContextLength != tokens || isStopped(v.target) {
+	if loaded.ContextLength != tokens || v.target.Engine.IsStopped() {
 		return time.Time{}
 	}
 	return loaded.ExpiresAt

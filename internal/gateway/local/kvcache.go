@@ -69,19 +69,24 @@ func (v *visit) saveCaches() {
 }
 
 // sendRestored sends the prompt, after its KV cache has been restored where that is possible.
-func (v *visit) sendRestored(out outgoing, plan window.Plan) (resp *http.Response, err error) {
+func (v *visit) sendRestored(out outgoing, plan window.Plan) (*http.Response, error) {
+	return v.aroundCache(out.Request, plan, func(isRestored bool) (*http.Response, error) { return v.sendWithPrefix(out, plan, isRestored) })
+}
+
+// aroundCache lets the prompt cache act before and after send, which sends the request.
+func (v *visit) aroundCache(r *http.Request, plan window.Plan, send func(bool) (*http.Response, error)) (resp *http.Response, err error) {
 	if v.Turn == nil || !v.savesCaches() {
-		return v.sendWithPrefix(out, plan, false)
+		return send(false)
 	}
 
 	// The hash of the options that the model is loaded with has to cover the context window too.
-	numCtx := cluster.RequestOf(out.Context()).NumCtx
+	numCtx := cluster.RequestOf(r.Context()).NumCtx
 	options := v.Request.Runner ^ uint64(numCtx)
 
 	resp, v.report.Restored, err = v.e.deps.Prompts.Around(v.ctx, v.target, cluster.Sending{
 		Turn:    v.Turn,
 		Options: options,
-		Prompt:  func(isRestored bool) (*http.Response, error) { return v.sendWithPrefix(out, plan, isRestored) },
+		Prompt:  send,
 		Load:    func() error { return v.loadForCache(plan) },
 	})
 	return resp, err

@@ -37,7 +37,11 @@ type modelDetails struct {
 	native.Model
 	parameters []string // sorted, and without num_ctx
 	numCtx     int
-	addsBOS    bool // both its renderer and its tokenizer may begin a prompt with a special token
+
+	firstToken      string // see resume.Facts.BOS
+	lacksVocabulary bool   // there is such a token, but only a verbose response tells it
+	// gathersSystemMessages says that the model reads all system messages before the others.
+	gathersSystemMessages bool
 }
 
 // manifestFor returns the name of a manifest that has the plan's window, and uploads it if necessary. The name is "" if the plan needs no
@@ -161,7 +165,13 @@ func (v *visit) fetchDetails(name string) (*modelDetails, error) {
 	}
 
 	s := &modelDetails{Thinks: facts.Thinks, Thinking: facts.Thinking}
-	s.addsBOS = facts.BOS != "" || lacksVocabulary
+	s.firstToken = strings.Clone(facts.BOS)
+	s.lacksVocabulary = lacksVocabulary
+
+	// Ollama joins all system messages for the field .System of a Go template.
+	printsSystemField := facts.Renderer == "" && strings.Contains(gjson.GetBytes(text, "template").Str, ".System")
+	s.gathersSystemMessages = printsSystemField || facts.Renderer == "qwen3.8"
+
 	for line := range strings.SplitSeq(gjson.GetBytes(text, "parameters").Str, "\n") {
 		if value, ok := strings.CutPrefix(line, "num_ctx "); ok {
 			// An invalid number gives 0, which matches no window.

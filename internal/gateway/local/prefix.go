@@ -39,15 +39,36 @@ type trackedPrompt struct {
 	sent       *checkpoint.Sent
 	shape      checkpoint.Shape
 	hasOneSlot bool
-	tally      tally // only for the end of the response
-	saved      int   // tokens; known at the end of the response
+	tally      tally               // only for the end of the response
+	calls      *dialect.CallFinder // nil unless the request has tools; tally.mu guards it
+
+	// These are known at the end of the response.
+	saved            int  // tokens
+	hasFinalResponse bool // the request had tools, and its response is complete and calls none
 }
 
-// tracksPrompt reports whether the call has a long text prompt for a model that can go back only to a checkpoint.
-func (v *visit) tracksPrompt() bool {
+// Write takes the next piece of the response.
+func (t *trackedPrompt) Write(piece []byte) (int, error) {
+	if t.calls != nil {
+		t.tally.mu.Lock()
+		_, _ = t.calls.Write(piece)
+		t.tally.mu.Unlock()
+	}
+	return t.tally.Write(piece)
+}
+
+// needsCheckpoints reports whether the call's model can go back only to a checkpoint.
+func (v *visit) needsCheckpoints() bool {
 	shape := v.held.Shape()
-	needsCheckpoints := shape.RecurrentState > 0 || shape.PerLaterToken > 0
-	if !needsCheckpoints || v.model == nil || v.held.MLX() {
+	return shape.RecurrentState > 0 || shape.PerLaterToken > 0
+}
+
+// tracksPrompt reports whether the call has a long text prompt, for a model that needs checkpoints or from an agent.
+func (v *visit) tracksPrompt() bool {
+	if v.model == nil || v.held.MLX() {
+		return false
+	}
+	if !v.needsCheckpoints() && !v.Fields.Has(dialect.Tools) {
 		return false
 	}
 
@@ -77,13 +98,17 @@ func (v *visit) trackPrompt(isRestored bool) *checkpoint.Place {
 	// A prefix never loads the model itself, because it has no keep-alive; see loadsForPrefix.
 	runner := v.e.state.Status(v.model.key, time.Now())
 	options := optionsAt(v.target, v.held, v.report.Fit.Window)
+	shape := checkpoint.Shape{Batch: options.Batch, Slides: v.held.Shape().RecurrentState == 0}
 	sent, place := v.model.prompts.Arrive(prompt, checkpoint.Situation{
 		CanSend:  v.mayHavePrefix(runner) && !v.round.Loads && !isRestored,
 		Overlaps: runner.Calls > 1,
 		Slots:    options.Slots,
+		Shape:    shape,
 	})
-	shape := checkpoint.Shape{Batch: options.Batch, Slides: v.held.Shape().RecurrentState == 0}
 	v.tracked = &trackedPrompt{sent: sent, shape: shape, hasOneSlot: options.Slots == 1}
+	if v.Fields.Has(dialect.Tools) {
+		v.tracked.calls = new(dialect.CallFinder)
+	}
 
 	// The model is idle between the requests, and no load may evict it then.
 	if place != nil {
@@ -92,13 +117,15 @@ func (v *visit) trackPrompt(isRestored bool) *checkpoint.Place {
 	return place
 }
 
-// mayHavePrefix reports whether nothing would come between a prefix and its prompt, not even an unload. The caller holds the lock.
+// mayHavePrefix reports whether a prefix may help, and nothing would come between it and its prompt, not even an unload. The caller holds
+// the lock.
 func (v *visit) mayHavePrefix(runner residency.Status) bool {
 	staysLoaded := !v.unloadsAtOnce && v.keepAlive() != residency.AtOnce
 	hasOtherCalls := slices.ContainsFunc(v.e.claimants, func(user *claimant) bool { return user != &v.claimant })
 	isAlone := !hasOtherCalls && time.Since(runner.PromptedAt) > othersPause
 	isClients := !v.own && !v.SpeedProbe && !v.SelfTest
-	return staysLoaded && isAlone && isClients
+	mayGain := v.needsCheckpoints() && isClients
+	return mayGain && staysLoaded && isAlone
 }
 
 // loadsForPrefix reports whether the model should be loaded ahead of the prompt, so that even the first prompt after an unload can get a prefix.
@@ -132,6 +159,7 @@ func (v *visit) noteCached() {
 
 	t.tally.mu.Lock()
 	counts := countsIn(t.tally.tail)
+	t.hasFinalResponse = t.calls != nil && !t.calls.Found && counts.Prompt > 0
 	t.tally.mu.Unlock()
 
 	v.e.mu.Lock()

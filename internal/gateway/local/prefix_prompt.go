@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"hash/maphash"
 	"slices"
 	"strings"
@@ -24,7 +25,7 @@ const (
 // hashPrompt returns the call's prompt, or nil if it must not be compared with others.
 func (v *visit) hashPrompt() *checkpoint.Prompt {
 	owner, hasOwner := v.owner()
-	isUnusual := v.Fields.Has(dialect.WebSearch|dialect.OwnTemplate) || v.Body.Len() > maxConverted || v.compacts()
+	isUnusual := v.Fields.Has(dialect.OwnTemplate) || v.Body.Len() > maxConverted || v.compacts()
 	if !hasOwner || isUnusual {
 		return nil
 	}
@@ -44,8 +45,16 @@ func (v *visit) hashPrompt() *checkpoint.Prompt {
 	}
 	prompt.AddOpaque(lead, len(tools)+v.held.OwnText)
 
-	isWhole := walkPrompt(&fields, func(_ rawjson.Value, text string) { prompt.AddText([]byte(text)) }, prompt.AddResponse)
-	if !isWhole {
+	addText := func(_ rawjson.Value, text string) { prompt.AddText([]byte(text)) }
+	addMessage := func(m message) {
+		switch m.author {
+		case fromModel:
+			prompt.AddResponse(len(m.Value))
+		case fromUser:
+			prompt.BeginTask()
+		}
+	}
+	if isWhole := v.walkPrompt(&fields, addText, addMessage); !isWhole {
 		return nil
 	}
 	return prompt
@@ -61,9 +70,31 @@ func hashTools(tools rawjson.Value) (sum uint64) {
 	return sum
 }
 
-// walkPrompt passes each text of a prompt to onText, with its JSON string and without the white space that templates trim. It passes the
-// size of each of the model's own messages to onResponse. It stops after maxTexts, and then returns false.
-func walkPrompt(fields *dialect.Request, onText func(value rawjson.Value, text string), onResponse func(bytes int)) bool {
+// message is an entry of a request's list of messages.
+type message struct {
+	rawjson.Value
+	author author
+}
+
+// messagesOf returns up to maxTexts+1 messages of a list, in the order in which the model reads them.
+func (v *visit) messagesOf(list rawjson.Value) (messages []message) {
+	for value := range list.Elements {
+		if len(messages) > maxTexts {
+			break
+		}
+		messages = append(messages, message{value, authorOf(value)})
+	}
+
+	systemFirst := func(a, b message) int { return cmp.Compare(min(a.author, fromUser), min(b.author, fromUser)) }
+	if !slices.IsSortedFunc(messages, systemFirst) && v.details().gathersSystemMessages {
+		slices.SortStableFunc(messages, systemFirst)
+	}
+	return messages
+}
+
+// walkPrompt passes each message of a prompt to onMessage, and then its texts to onText, unless it is the model's own. A text comes with its
+// JSON string, and without the white space that templates trim. The walk stops after maxTexts, and then returns false.
+func (v *visit) walkPrompt(fields *dialect.Request, onText func(value rawjson.Value, text string), onMessage func(message)) bool {
 	pieces := 0
 	hasRoom := func() bool {
 		pieces++
@@ -90,11 +121,17 @@ func walkPrompt(fields *dialect.Request, onText func(value rawjson.Value, text s
 		if list.IsString() {
 			texts(list)
 		}
-		for message := range list.Elements {
-			if authorOf(message) != fromModel {
-				texts(message)
-			} else if hasRoom() {
-				onResponse(len(message))
+
+		messages := v.messagesOf(list)
+		if len(messages) > maxTexts {
+			return false
+		}
+		for _, m := range messages {
+			onMessage(m)
+			if m.author == fromModel {
+				pieces++
+			} else {
+				texts(m.Value)
 			}
 		}
 	}
@@ -123,6 +160,6 @@ func (v *visit) withMarkerAt(place checkpoint.Place) []byte {
 		marked = slices.Concat(body[:start], rawjson.Quote(text[:at]+branchMarker+text[at:]), body[start+len(value):])
 	}
 
-	walkPrompt(&fields, mark, func(int) {})
+	v.walkPrompt(&fields, mark, func(message) {})
 	return marked
 }

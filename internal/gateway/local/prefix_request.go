@@ -8,10 +8,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/dialect"
-	"github.com/ollamamax/ollamamax/internal/dialect/native"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/checkpoint"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
@@ -67,7 +64,7 @@ func (v *visit) sendWithPrefix(out outgoing, plan window.Plan, isRestored bool) 
 func (v *visit) sendTracked(out outgoing) (*http.Response, error) {
 	resp, err := v.sendPrompt(out.Request)
 	if err == nil && v.tracked != nil && resp.StatusCode == http.StatusOK {
-		resp.Body = readCloser{io.TeeReader(resp.Body, &v.tracked.tally), resp.Body}
+		resp.Body = readCloser{io.TeeReader(resp.Body, v.tracked), resp.Body}
 	}
 	return resp, err
 }
@@ -154,35 +151,19 @@ func (v *visit) prefixRequest(place checkpoint.Place, out outgoing, plan window.
 	if len(prefix) < checkpoint.LeastBytes/2 {
 		return nil
 	}
-
-	fields := append(v.runnerFields(), field("raw", "true"), field("prompt", string(rawjson.Quote(prefix))))
-	body := bodyFor(v.Request.Model, fields...).Bytes()
-	return v.request(dialect.GenerateRoute, inWindow(withOneToken(body), plan, true), plan)
+	return v.rawRequest(prefix, plan)
 }
 
 // renderPrefix returns the rendered prompt up to a place. It returns "" after an error, and unless the whole prompt fits its window.
 func (v *visit) renderPrefix(place checkpoint.Place, out outgoing, plan window.Plan) string {
-	route := v.Request.Path
-	body := v.withMarkerAt(place)
-	if !v.isNative() {
-		call, err := native.Convert(route, body, v.details().Model)
-		if err != nil {
-			return ""
-		}
-		route = call.Route
-		body = call.Body
-	}
-
-	_, reply, _ := v.ask(v.request(route, inWindow(forRendering(body), plan, true), plan), maxRendered)
-	rendered := gjson.GetBytes(reply, "_debug_info.rendered_template")
-	before, after, _ := strings.Cut(rendered.Str, branchMarker)
-	if strings.Count(rendered.Str, branchMarker) != 1 {
+	route, body, err := v.asNative(v.withMarkerAt(place))
+	if err != nil {
 		return ""
 	}
 
-	// Of a raw prompt, Ollama removes only Gemma's first token. Any other would be there twice.
-	isRaw := v.Fields.Has(dialect.RawPrompt)
-	if !isRaw && v.details().addsBOS && !strings.HasPrefix(before, "<bos>") {
+	rendered := v.renderRaw(route, body, plan)
+	before, after, _ := strings.Cut(rendered, branchMarker)
+	if strings.Count(rendered, branchMarker) != 1 {
 		return ""
 	}
 
@@ -195,13 +176,4 @@ func (v *visit) renderPrefix(place checkpoint.Place, out outgoing, plan window.P
 		}
 	}
 	return text[:checkpoint.Cut(text, len(before))]
-}
-
-// withOneToken returns a body that generates one token. It keeps the other options, because Ollama reloads the model if some of them differ.
-func withOneToken(body []byte) []byte {
-	options := rawjson.Value(body).Get("options")
-	if !options.IsObject() {
-		options = rawjson.Value("{}")
-	}
-	return rawjson.With(body, rawjson.Field{Name: "options", Value: rawjson.With(options, field("num_predict", "1"))}).Bytes()
 }

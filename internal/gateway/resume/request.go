@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 
 	"github.com/ollama/ollama/anthropic"
 	"github.com/ollama/ollama/api"
@@ -111,12 +112,7 @@ func (r *request) readProperties(facts Facts) {
 // hasEngineGrammar reports whether the request sets a grammar by a field that only some engines know.
 func (r *request) hasEngineGrammar() bool {
 	names := []string{"json_schema", "grammar", "structured_outputs", "guided_json", "guided_regex", "guided_choice", "guided_grammar"}
-	for _, name := range names {
-		if isFormatSet(r.Get(name)) {
-			return true
-		}
-	}
-	return false
+	return slices.ContainsFunc(names, func(name string) bool { return isFormatSet(r.Get(name)) })
 }
 
 // canAppend reports whether the partial response can be added at the end of the prompt.

@@ -7,8 +7,9 @@ import (
 	"path/filepath"
 )
 
-// Start starts a program, and does not wait for it. If env is nil, the program gets the environment of this process. It runs in its own
-// folder, so that it does not keep the caller's from being deleted. On other systems, the error is errors.ErrUnsupported.
+// Start starts a program, and does not wait for it. If env is nil, the program gets the environment of this process. If the desktop
+// has to start it, it gets the user's environment instead, as at login. It runs in its own folder, so that it does not keep the caller's
+// from being deleted. On other systems, the error is errors.ErrUnsupported.
 func Start(program string, args, env []string) error {
 	if err := start(program, args, env, filepath.Dir(program)); err != nil {
 		return fmt.Errorf("start %s: %w", program, err)

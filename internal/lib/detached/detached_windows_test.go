@@ -4,17 +4,15 @@ import (
 	"encoding/json"
 	"net"
 	"os"
-	"os/exec"
 	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"unsafe"
 
 	"golang.org/x/sys/windows"
 
+	"github.com/ollamamax/ollamamax/internal/lib/com"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
@@ -28,7 +26,11 @@ type report struct {
 }
 
 func TestMain(m *testing.M) {
-	address := os.Getenv(reportTo)
+	// Explorer passes on no variable of ours, so the last argument may take its place.
+	address, isArgument := strings.CutPrefix(os.Args[len(os.Args)-1], reportTo+"=")
+	if !isArgument {
+		address = os.Getenv(reportTo)
+	}
 	if address == "" {
 		os.Exit(m.Run())
 	}
@@ -102,27 +104,37 @@ func TestAProgramStartsInItsFolderAndOutsideTheCallersJob(t *testing.T) {
 	}
 }
 
-func TestAProgramCanStartAsAChildOfTheDesktop(t *testing.T) {
-	// Wine has no desktop, so this process plays it.
-	if testenv.IsWine() {
-		runtime.LockOSThread()
-		user32 := windows.NewLazySystemDLL("user32.dll")
-		class := windows.StringToUTF16Ptr("STATIC")
-		window, _, _ := user32.NewProc("CreateWindowExW").Call(0, uintptr(unsafe.Pointer(class)), 0, 0, 0, 0, 0, 0, 0, 0, 0, 0)
-		_, _, _ = user32.NewProc("SetShellWindow").Call(window)
-	} else if windows.GetShellWindow() == 0 {
-		t.Skip("this session has no desktop")
+func TestAShellStartsAProgramWithItsArgumentsInItsFolder(t *testing.T) {
+	defer com.Enter()()
+	shell := newShell()
+	defer shell.release()
+
+	args := []string{`a "b" c\`, "& 李"}
+	var folder string
+	got := reportOf(t, func(program string, env []string) error {
+		// A shell passes on the environment of its own process.
+		t.Setenv(reportTo, strings.TrimPrefix(env[len(env)-1], reportTo+"="))
+		folder = filepath.Dir(program)
+		return launch{program: program, dir: folder, args: args}.byShell(shell)
+	})
+	if !slices.Equal(got.Args, args) || !strings.EqualFold(got.Dir, folder) {
+		t.Errorf("got %q in %s, want %q in %s", got.Args, got.Dir, args, folder)
+	}
+
+	if err := shell.get("Windows").get("Missing").get("Document").call("Quit"); err == nil {
+		t.Error("got no error for a missing property, want one")
+	}
+}
+
+func TestTheDesktopStartsAProgram(t *testing.T) {
+	if testenv.IsWine() || checkDesktop() != nil {
+		t.Skip("this needs Windows' own Explorer, unelevated")
 	}
 	var desktop uint32
 	_, _ = windows.GetWindowThreadProcessId(windows.GetShellWindow(), &desktop)
 
 	got := reportOf(t, func(program string, env []string) error {
-		return launch(func(attributes syscall.SysProcAttr) error {
-			cmd := exec.Command(program)
-			cmd.Env = env
-			cmd.SysProcAttr = &attributes
-			return cmd.Start()
-		}).shellAsParent()
+		return launch{program: program, dir: filepath.Dir(program), args: env[len(env)-1:]}.byDesktop()
 	})
 	if got.Parent != int(desktop) {
 		t.Errorf("got parent %d, want the desktop's process %d", got.Parent, desktop)

@@ -5,16 +5,30 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 	"testing"
 )
 
 func TestTextIsTheSameInEveryEncoding(t *testing.T) {
 	for _, data := range []string{
 		"a\nä", "\ufeffa\r\nä", "a\rä", "a\n\ufeffä",
-		"\xff\xfea\x00\r\x00\n\x00\xe4\x00", "\xfe\xff\x00a\x00\n\x00\xe4", "a\x00\n\x00\xe4\x00", "\x00a\x00\n\x00\xe4",
+		"\xff\xfea\x00\r\x00\n\x00\xe4\x00", "\xfe\xff\x00a\x00\n\x00\xe4",
 	} {
 		if got := string(Text([]byte(data))); got != "a\nä" {
 			t.Errorf("%q is %q", data, got)
+		}
+	}
+}
+
+func TestAFileInUTF16WithoutAMarkIsRefusedWithItsCause(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "file")
+	for _, data := range []string{"a\x00\n\x00\xe4\x00", "\x00a\x00\n\x00\xe4"} {
+		if err := os.WriteFile(path, []byte(data), 0o600); err != nil {
+			t.Fatal(err)
+		}
+		text, err := ReadFile(path, 100)
+		if err == nil || !strings.Contains(err.Error(), "UTF-16 without a byte order mark") || !strings.Contains(err.Error(), path) {
+			t.Errorf("%q: got %q and %v, want an error that names the file and its encoding", data, text, err)
 		}
 	}
 }

@@ -7,7 +7,10 @@ package input
 
 import (
 	"bytes"
+	"errors"
 	"io"
+	"io/fs"
+	"strings"
 
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/transform"
@@ -20,21 +23,11 @@ func NewReader(r io.Reader) io.Reader {
 	return transform.NewReader(r, unicode.BOMOverride(transform.Nop))
 }
 
-// Text returns the content of a text file as UTF-8 without byte order marks, and with "\n" at the end of each line. It also recognizes
-// UTF-16 without a mark, if the first character is ASCII.
+// Text returns the content of a text file as UTF-8 without byte order marks, and with "\n" at the end of each line. UTF-16 needs
+// its mark.
 func Text(data []byte) []byte {
-	// In UTF-16, exactly one of the two bytes of an ASCII character is zero. Its position shows the byte order.
-	var unmarked transform.Transformer = transform.Nop
-	if len(data) >= 2 && (data[0] == 0) != (data[1] == 0) {
-		order := unicode.LittleEndian
-		if data[0] == 0 {
-			order = unicode.BigEndian
-		}
-		unmarked = unicode.UTF16(order, unicode.IgnoreBOM).NewDecoder()
-	}
-
 	// Bytes that cannot be decoded stay as they are, for the caller to refuse.
-	if text, _, err := transform.Bytes(unicode.BOMOverride(unmarked), data); err == nil {
+	if text, _, err := transform.Bytes(unicode.BOMOverride(transform.Nop), data); err == nil {
 		data = text
 	}
 
@@ -44,11 +37,28 @@ func Text(data []byte) []byte {
 	return bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 }
 
-// ReadFile returns the Text of a file. It refuses a file of more than limit bytes.
+// ReadFile returns the Text of a file. It refuses a file of more than limit bytes, and one that fails CheckEncoding.
 func ReadFile(path string, limit int64) ([]byte, error) {
 	data, err := bounded.ReadFile(Path(path), limit)
 	if err != nil {
 		return nil, err
 	}
-	return Text(data), nil
+
+	text := Text(data)
+	if err := CheckEncoding(string(text)); err != nil {
+		return nil, &fs.PathError{Op: "read", Path: path, Err: err}
+	}
+	return text, nil
+}
+
+// ErrEncoding is the error of CheckEncoding.
+var ErrEncoding = errors.New("it is not text, or is UTF-16 without a byte order mark: save it as UTF-8")
+
+// CheckEncoding refuses a result of Text that has a zero in its first two bytes, as an ASCII character has in UTF-16. Other binary files
+// are left to the caller, which knows the formats that users confuse.
+func CheckEncoding(text string) error {
+	if strings.Contains(text[:min(len(text), 2)], "\x00") {
+		return ErrEncoding
+	}
+	return nil
 }

@@ -41,3 +41,13 @@ func Wake(c chan<- struct{}) {
 	default:
 	}
 }
+
+// IsClosed reports whether a channel that only signals an event has been closed. It never blocks.
+func IsClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
+}

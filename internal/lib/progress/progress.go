@@ -3,6 +3,7 @@ package progress
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -45,10 +46,7 @@ func (p *Progress) Add(record []byte) {
 	}
 
 	completed := gjson.GetBytes(record, "completed").Int()
-	key := gjson.GetBytes(record, "digest").String()
-	if key == "" {
-		key = gjson.GetBytes(record, "status").String()
-	}
+	key := cmp.Or(gjson.GetBytes(record, "digest").String(), gjson.GetBytes(record, "status").String())
 
 	p.mu.Lock()
 	defer p.mu.Unlock()

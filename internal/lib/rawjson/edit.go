@@ -79,21 +79,23 @@ func edits(text []byte, fields []Field) []edit {
 
 	// Find the member that each field replaces. A later member whose name differs only in case cancels the replacement.
 	comma := ""
-	end := Walk(text, SkipSpace(text, 0), MaxDepth, func(key, value []byte) bool {
+	start := SkipSpace(text, 0)
+	end := start + len("{")
+	for key, value := range Value(text[start:]).Members {
 		comma = ","
+		from := Offset(text, value)
+		end = from + len(value)
 		for i, f := range fields {
-			if Escaped(key).Is(f.Name) {
-				from := Offset(text, value)
-				all[i] = edit{from: from, to: from + len(value), text: f.Value}
-			} else if Escaped(key).Matches(foldedNames[i]) {
+			if key.Is(f.Name) {
+				all[i] = edit{from: from, to: end, text: f.Value}
+			} else if key.Matches(foldedNames[i]) {
 				all[i] = edit{}
 			}
 		}
-		return true
-	})
+	}
 
 	// The other fields are appended, after a comma unless the object is still empty.
-	closingBrace := end - 1
+	closingBrace := SkipSpace(text, end)
 	for i, f := range fields {
 		replacesMember := all[i].to != 0
 		if !replacesMember {

@@ -16,6 +16,7 @@ var seeds = []string{
 	`{}`, ` { "a" : 1 , "b" : [ 1, {"a":2} ] , "c":"x" } rest`, `{"b":1,"a":2}`, `{"a":1,"a":2,"A":3}`, `{"\u0061":null,"":{}}`,
 	`{"a\"":"\\","b":"\ud83d\ude00 \ud83d \n\/"}`, "{\"\xff\":\"\xc3\"}", `[1,"a",[],{}]`, `"text"`, `-0.5e+3`, `01`, `1.`, `tru`, `nullx`,
 	`{"a":1,}`, `{"a" 1}`, `[1,]`, `"\x"`, `"\u12"`, "\"\n\"", ``, `{`, `{"a":1}{"a":2}`,
+	`["\\\\", "\\\"]"]`, `[1}`, `1e5e`, `1.5.`, `1e+-5`, `+1`, `-`,
 }
 
 // decode reads a text as encoding/json does, with numbers as they are written.
@@ -117,6 +118,22 @@ func TestKeysAreFoldedAsInUnicode(t *testing.T) {
 		}
 		if fold(r) != want {
 			t.Errorf("%U is folded to %U, want %U", r, fold(r), want)
+		}
+	}
+}
+
+func TestTheMembersOfATruncatedObjectEndWithTheLastWholeOne(t *testing.T) {
+	const text = `{"a": "\"", "b": [{"c": "]"}], "d": true}`
+	for size := range len(text) {
+		var got string
+		for key, value := range Value(text[:size]).Members {
+			got += key.String()
+			if !json.Valid(value) {
+				t.Errorf("%s: got the value %s, want a whole one", text[:size], value)
+			}
+		}
+		if !strings.HasPrefix("abd", got) || (size == len(text)-1 && got != "abd") {
+			t.Errorf("%s: got the keys %q, want those of a, b and d that are whole", text[:size], got)
 		}
 	}
 }

@@ -9,6 +9,7 @@ package rawjson
 
 import (
 	"bytes"
+	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"strconv"
@@ -16,6 +17,8 @@ import (
 	"unicode/utf16"
 	"unicode/utf8"
 	"unsafe"
+
+	"github.com/tidwall/gjson"
 )
 
 // MaxDepth is how many objects and arrays may lie inside each other.
@@ -33,14 +36,14 @@ type Value []byte
 // First returns the value that a text begins with, and the text behind it.
 func First(text []byte) (v Value, rest []byte, err error) {
 	start := SkipSpace(text, 0)
-	switch end := skip(text, start, MaxDepth); end {
-	case invalid:
-		return nil, nil, ErrInvalid
-	case tooDeep:
+	v, depth := valueAt(text, start)
+	if depth > MaxDepth {
 		return nil, nil, ErrTooDeep
-	default:
-		return text[start:end], text[end:], nil
 	}
+	if !gjson.ValidBytes(v) {
+		return nil, nil, ErrInvalid
+	}
+	return v, text[start+len(v):], nil
 }
 
 // IsObject reports whether the value is an object.
@@ -105,17 +108,36 @@ func (v Value) Inside() Escaped {
 	return Escaped(v[1 : len(v)-1])
 }
 
-// Members yields the keys and values of an object, and nothing for other values.
+// Members yields the keys and values of an object, and nothing for other values. It does not check them again. If the text is broken
+// after all, it stops where a separator is missing or a value has no end.
 func (v Value) Members(yield func(Escaped, Value) bool) {
-	if v.IsObject() {
-		Walk(v, 0, MaxDepth, func(key, value []byte) bool { return yield(key, value) })
+	if !v.IsObject() {
+		return
+	}
+
+	for i := SkipSpace(v, 1); ; {
+		key, _ := valueAt(v, i)
+		i = after(v, i+len(key), ':')
+		value, _ := valueAt(v, i)
+		if !key.IsString() || value == nil || !yield(key.Inside(), value) {
+			return
+		}
+		i = after(v, i+len(value), ',')
 	}
 }
 
-// Elements yields the elements of an array, and nothing for other values.
+// Elements is like Members for the elements of an array.
 func (v Value) Elements(yield func(Value) bool) {
-	if v.IsArray() {
-		Walk(v, 0, MaxDepth, func(_, value []byte) bool { return yield(value) })
+	if !v.IsArray() {
+		return
+	}
+
+	for i := SkipSpace(v, 1); ; {
+		element, _ := valueAt(v, i)
+		if element == nil || !yield(element) {
+			return
+		}
+		i = after(v, i+len(element), ',')
 	}
 }
 
@@ -138,7 +160,7 @@ func (v Value) Strings(yield func(key Escaped, text Value)) (values int) {
 		case '{', '[', ',':
 			values++
 		case '"':
-			end := skipString(v, i)
+			end := stringEnd(v, i)
 			next := SkipSpace(v, end)
 			isKey := next < len(v) && v[next] == ':'
 			if isKey {
@@ -258,6 +280,15 @@ func (e Escaped) next() (r rune, size int) {
 		}
 	}
 	return utf8.RuneError, codeSize
+}
+
+// Hex4 reads the four digits of an escape such as \u00e9.
+func Hex4(s []byte) (r rune, ok bool) {
+	var code [2]byte
+	if n, _ := hex.Decode(code[:], s[:min(len(s), 4)]); n < len(code) {
+		return 0, false
+	}
+	return rune(code[0])<<8 | rune(code[1]), true
 }
 
 // Quote returns a text as a JSON string. It leaves out the escapes for HTML, which would only lengthen prompts.

@@ -1,86 +1,91 @@
 package telemetry
 
 import (
-	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
-	"io"
+	"log/slog"
 	"net/http"
-	"net/url"
 	"strings"
 	"time"
 
-	otlp "go.opentelemetry.io/proto/otlp/trace/v1"
-	"google.golang.org/protobuf/proto"
+	"go.opentelemetry.io/otel/exporters/otlp/otlptrace/otlptracehttp"
+	sdk "go.opentelemetry.io/otel/sdk/trace"
 )
 
 const (
 	tracesPath  = "/v1/traces"
 	sendTimeout = 10 * time.Second
 	maxReply    = 64 << 10 // bytes
+	warnEvery   = 10 * time.Minute
 )
 
-// collector is an otlptrace.Client for OTLP over HTTP. OpenTelemetry's own one, otlptracehttp, would add all of gRPC to the program.
+// collector is OpenTelemetry's exporter, with its failures in the node's log. The SDK would pass each of them to a handler that is
+// global to the process.
 type collector struct {
-	url     string
-	headers map[string]string
-	client  *http.Client
+	sdk.SpanExporter
+	ctx context.Context // ends all exports
+	log *slog.Logger
+
+	// The SDK makes one export at a time, so these need no lock.
+	warnedAt time.Time
+	failing  bool // the last message in the log was a warning
 }
 
-func newCollector(cfg Traces, transport http.RoundTripper) *collector {
-	base := strings.TrimSuffix(cfg.Endpoint, "/")
-	base = strings.TrimSuffix(base, tracesPath)
+func newCollector(ctx context.Context, cfg Traces, transport http.RoundTripper, log *slog.Logger) *collector {
+	url := strings.TrimSuffix(strings.TrimSuffix(cfg.Endpoint, "/"), tracesPath) + tracesPath
 
-	// A redirect would take the headers to another host.
-	refuseRedirect := func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
-	client := &http.Client{Transport: transport, CheckRedirect: refuseRedirect}
-	return &collector{url: base + tracesPath, headers: cfg.Headers, client: client}
+	// Defaults are spelled out too, because the exporter would take them from OTEL_* variables that are meant for other programs. It is
+	// not started, because that does nothing but refuse an http:// URL if one of those variables names a certificate.
+	exporter := otlptracehttp.NewUnstarted(
+		otlptracehttp.WithEndpointURL(url),
+		otlptracehttp.WithHeaders(cfg.Headers),
+		otlptracehttp.WithHTTPClient(&http.Client{Transport: successOnly{transport}}),
+		otlptracehttp.WithEncoding(otlptracehttp.EncodingProtobuf),
+		otlptracehttp.WithCompression(otlptracehttp.NoCompression),
+		otlptracehttp.WithRetry(otlptracehttp.RetryConfig{Enabled: false}),
+		otlptracehttp.WithMaxResponseSize(maxReply),
+	)
+	return &collector{SpanExporter: exporter, ctx: ctx, log: log.With("collector", url)}
 }
 
-func (*collector) Start(context.Context) error { return nil }
-func (*collector) Stop(context.Context) error  { return nil }
-
-// UploadTraces sends a batch.
-func (c *collector) UploadTraces(ctx context.Context, spans []*otlp.ResourceSpans) error {
-	// TracesData encodes to the same bytes as the ExportTraceServiceRequest that the collector expects.
-	body, err := proto.Marshal(&otlp.TracesData{ResourceSpans: spans})
-	if err != nil {
-		return fmt.Errorf("encode spans: %w", err)
-	}
-
-	ctx, cancel := context.WithTimeoutCause(ctx, sendTimeout, fmt.Errorf("no response within %v", sendTimeout))
+// ExportSpans sends a batch once. It logs that spans are being lost, and that sending has recovered.
+func (c *collector) ExportSpans(_ context.Context, spans []sdk.ReadOnlySpan) error {
+	ctx, cancel := context.WithTimeoutCause(c.ctx, sendTimeout, fmt.Errorf("no response within %v", sendTimeout))
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, c.url, bytes.NewReader(body))
-	if err != nil {
-		return err
-	}
-	for name, value := range c.headers {
-		r.Header.Set(name, value)
-	}
-	r.Header.Set("Content-Type", "application/x-protobuf")
-
-	resp, err := c.client.Do(r)
-	if err != nil {
-		if cause := context.Cause(ctx); cause != nil {
-			return cause
-		}
-		// A url.Error quotes the URL, whose path may be a secret.
-		if urlErr, ok := errors.AsType[*url.Error](err); ok {
-			return urlErr.Err
-		}
-		return err
-	}
-	defer resp.Body.Close()
-
-	// The body is read only so that the connection can be used again.
-	_, _ = io.CopyN(io.Discard, resp.Body, maxReply)
+	err := c.SpanExporter.ExportSpans(ctx, spans)
 
 	switch {
-	case resp.StatusCode/100 != 2:
-		return fmt.Errorf("status %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
-	case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
-		return errors.New("the response is a web page: OTLP over HTTP usually uses port 4318")
+	case err != nil && time.Since(c.warnedAt) >= warnEvery:
+		c.warnedAt = time.Now()
+		c.failing = true
+		c.log.Warn("cannot send traces, so they are dropped; requests are not affected. Check the collector and telemetry.traces",
+			"err", cmp.Or(context.Cause(ctx), err))
+	case err == nil && c.failing:
+		c.failing = false
+		c.log.Info("the collector accepts traces again")
 	}
 	return nil
+}
+
+// successOnly turns every response but a collector's success into an error. So no redirect takes the headers to another host, and no
+// error quotes a body, which may repeat them.
+type successOnly struct{ http.RoundTripper }
+
+func (s successOnly) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := s.RoundTripper.RoundTrip(r)
+	switch {
+	case err != nil:
+		return nil, err
+	case resp.StatusCode/100 != 2:
+		err = fmt.Errorf("status %d %s", resp.StatusCode, http.StatusText(resp.StatusCode))
+	case strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html"):
+		err = errors.New("the response is a web page: OTLP over HTTP usually uses port 4318")
+	default:
+		return resp, nil
+	}
+
+	resp.Body.Close()
+	return nil, err
 }

@@ -15,7 +15,7 @@ import (
 // Config configures the log and traces.
 type Config struct {
 	// LogLevel is debug, info (the default), warn or error.
-	LogLevel string `yaml:"log_level"`
+	LogLevel string `yaml:"log_level" reload:"live"`
 	// LogFormat is text (the default) or json.
 	LogFormat string `yaml:"log_format"`
 	// LogRequests logs one line at level info for each finished inference request, with the user, the model, the node that

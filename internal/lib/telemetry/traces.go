@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"net/http"
 	"net/url"
 	"strings"
@@ -12,11 +13,12 @@ import (
 	"time"
 
 	"go.opentelemetry.io/otel/attribute"
-	"go.opentelemetry.io/otel/exporters/otlp/otlptrace"
 	"go.opentelemetry.io/otel/sdk/resource"
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/net/http/httpguts"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Traces says where a node sends OpenTelemetry traces.
@@ -68,8 +70,12 @@ func (t Traces) validateEndpoint() error {
 	return nil
 }
 
-// closeGrace is how long a stopping node waits for the collector to take the last spans.
-const closeGrace = time.Second
+const (
+	maxSpans   = 4096 // spans that may wait for the collector; newer ones are dropped
+	batchSpans = 512
+	sendEvery  = time.Second // a node that crashes loses the spans since its last batch
+	closeGrace = time.Second // how long a stopping node waits for the collector to take the last spans
+)
 
 // Source names the node in its spans.
 type Source struct{ ID, Name, Version string }
@@ -83,21 +89,11 @@ func OpenTracer(
 		return nil, func() {}
 	}
 
-	collector := newCollector(cfg, transport)
-	q := &queue{
-		exporter: otlptrace.NewUnstarted(collector),
-		log:      log.With("collector", collector.url),
-		spans:    make(chan sdk.ReadOnlySpan, maxSpans),
-		filled:   make(chan struct{}, 1),
-	}
-
-	ctx, giveUp := context.WithCancelCause(context.WithoutCancel(ctx))
-	stopping := make(chan struct{})
-	var sending sync.WaitGroup
-	sending.Go(func() { q.run(ctx, stopping) })
-
+	ctx = context.WithoutCancel(ctx)
+	sending, giveUp := context.WithCancelCause(ctx)
 	provider := sdk.NewTracerProvider(
-		sdk.WithSpanProcessor(q),
+		sdk.WithBatcher(newCollector(sending, cfg, transport, log),
+			sdk.WithMaxQueueSize(maxSpans), sdk.WithMaxExportBatchSize(batchSpans), sdk.WithBatchTimeout(math.MaxInt64)),
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(cfg.Sample))),
 		sdk.WithResource(resource.NewSchemaless(
 			attribute.String("service.name", "ollamamax"),
@@ -107,14 +103,21 @@ func OpenTracer(
 		)),
 	)
 
+	// This replaces the batcher's own timer, with which the batches shrink to about one span if an export takes longer than its interval.
+	// The collector logs its errors and returns none, here and in Shutdown.
+	flushing, stopFlushing := context.WithCancel(ctx)
+	var flusher sync.WaitGroup
+	flusher.Go(func() { periodic.Every(flushing, sendEvery, func() { _ = provider.ForceFlush(flushing) }) })
+
 	stop = sync.OnceFunc(func() {
 		defer giveUp(nil)
 		timeout := time.AfterFunc(closeGrace, func() { giveUp(errors.New("no response before the node stopped")) })
 		defer timeout.Stop()
 
-		close(stopping)
-		sending.Wait()
-		collector.client.CloseIdleConnections()
+		stopFlushing()
+		flusher.Wait()
+		_ = provider.Shutdown(ctx)
+		(&http.Client{Transport: transport}).CloseIdleConnections()
 	})
 	return provider.Tracer("ollamamax"), stop
 }

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"io"
 	"log/slog"
+	"maps"
 	"math"
 	"net/http"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -39,7 +41,7 @@ func (c *fakeCollector) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, err
 	}
 	c.spans.Add(int64(len(data.ResourceSpans[0].ScopeSpans[0].Spans)))
-	return &http.Response{StatusCode: c.status, Header: c.header, Body: http.NoBody}, nil
+	return &http.Response{StatusCode: c.status, Header: c.header, Body: io.NopCloser(strings.NewReader("your key is hush"))}, nil
 }
 
 // record opens a tracer and records spans.
@@ -93,20 +95,57 @@ func TestASlowCollectorGetsAllSpans(t *testing.T) {
 	})
 }
 
-func TestACollectorThatCannotKeepUpIsNamed(t *testing.T) {
+func TestOpenTelemetrysVariablesChangeNothing(t *testing.T) {
+	for name, value := range map[string]string{
+		"OTEL_TRACES_EXPORTER":               "otlp",
+		"OTEL_EXPORTER_OTLP_ENDPOINT":        "https://elsewhere.test",
+		"OTEL_EXPORTER_OTLP_TRACES_ENDPOINT": "https://elsewhere.test/a%2Fb",
+		"OTEL_EXPORTER_OTLP_HEADERS":         "X-Foreign=secret",
+		"OTEL_EXPORTER_OTLP_PROTOCOL":        "http/json",
+		"OTEL_EXPORTER_OTLP_COMPRESSION":     "gzip",
+		"OTEL_EXPORTER_OTLP_TIMEOUT":         "1",
+		"OTEL_BSP_EXPORT_TIMEOUT":            "1",
+		"OTEL_BSP_MAX_QUEUE_SIZE":            "1",
+		"OTEL_TRACES_SAMPLER":                "always_off",
+	} {
+		t.Setenv(name, value)
+	}
+
 	synctest.Test(t, func(t *testing.T) {
 		c := &fakeCollector{status: 200}
-		c.record(t, time.Millisecond, 2*maxSpans)()
-		if !strings.Contains(c.log.String(), "the collector is too slow") {
-			t.Error(&c.log)
+		if tracer, _ := OpenTracer(t.Context(), Default().Traces, Source{}, c, nil); tracer != nil {
+			t.Error("got a tracer without an endpoint, want none")
+		}
+
+		c.record(t, 100*time.Millisecond, 10)()
+		if c.spans.Load() != 10 || c.log.Len() > 0 {
+			t.Errorf("got %d spans and the log %q, want 10 and an empty log", c.spans.Load(), &c.log)
+		}
+
+		var got []string
+		listHeaders := roundTripper(func(r *http.Request) (*http.Response, error) {
+			got = slices.Sorted(maps.Keys(r.Header))
+			return &http.Response{StatusCode: 200, Body: http.NoBody}, nil
+		})
+		tracer, stop := OpenTracer(t.Context(), Traces{Endpoint: "http://collector", Sample: 1}, Source{}, listHeaders, slog.New(slog.DiscardHandler))
+		_, span := tracer.Start(t.Context(), "span")
+		span.End()
+		stop()
+		if want := []string{"Content-Type", "User-Agent"}; !slices.Equal(got, want) {
+			t.Errorf("got the headers %q, want %q", got, want)
 		}
 	})
 }
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
 
 func TestAWrongResponseOfACollectorIsNamed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		for want, c := range map[string]*fakeCollector{
 			"401 Unauthorized": {status: 401},
+			"503":              {status: 503},
 			"307":              {status: 307, header: http.Header{"Location": {"http://elsewhere"}}},
 			"port 4318":        {status: 200, header: http.Header{"Content-Type": {"text/html"}}},
 		} {

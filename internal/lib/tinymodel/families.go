@@ -24,6 +24,7 @@ const (
 const (
 	slidingWindow     = 128 // tokens
 	convolutionLength = 3   // tokens in the state of a recurrent layer
+	stateLength       = 32  // of a head of Qwen3.5's recurrent layers
 	headNorm          = 2   // see addHeadNorms
 )
 
@@ -43,7 +44,7 @@ func (m *model) convertTo(family Family, layers, width int) error {
 	case Hybrid:
 		m.convertToLFM(layers, width)
 	case Qwen35:
-		m.convertToQwen35(layers, width)
+		m.convertToQwen35(layers, width, stateLength)
 	case Gemma4:
 		m.convertToGemma4(layers, width)
 	case Gemma4Draft:
@@ -150,15 +151,15 @@ func (m *model) convertToLFM(layers, width int) {
 
 // convertToQwen35 turns the model into a Qwen3.5. Every fourth layer keeps its attention, or the last of fewer, and the others become gated
 // delta networks.
-func (m *model) convertToQwen35(layers, width int) {
+func (m *model) convertToQwen35(layers, width, stateLength int) {
 	const (
-		stateLength = 32
-		kernel      = 4
-		decay       = -0.002 // so slow that a wrong state changes the response
+		kernel = 4
+		decay  = -0.002 // so slow that a wrong state changes the response
 	)
 	interval := min(layers, 4)
-	valueHeads := width / stateLength
-	channels := width + 2*stateLength
+	valueHeads := 2 * width / headLength
+	inner := valueHeads * stateLength
+	channels := inner + 2*stateLength
 
 	m.kv["general.architecture"] = "qwen35"
 	m.kv["full_attention_interval"] = uint32(interval)
@@ -167,7 +168,7 @@ func (m *model) convertToQwen35(layers, width int) {
 	m.kv["ssm.state_size"] = uint32(stateLength)
 	m.kv["ssm.group_count"] = uint32(1)
 	m.kv["ssm.time_step_rank"] = uint32(valueHeads)
-	m.kv["ssm.inner_size"] = uint32(width)
+	m.kv["ssm.inner_size"] = uint32(inner)
 
 	bound := math.Sqrt(3 / float64(width))
 	fill := random(bound)
@@ -185,14 +186,14 @@ func (m *model) convertToQwen35(layers, width int) {
 
 		m.remove(layer+"attn_k.", layer+"attn_v.")
 		m.add(layer+"attn_qkv.weight", f32, fill, width, channels)
-		m.add(layer+"attn_gate.weight", f32, fill, width, width)
+		m.add(layer+"attn_gate.weight", f32, fill, width, inner)
 		m.add(layer+"ssm_conv1d.weight", f32, random(1), kernel, channels)
 		m.add(layer+"ssm_dt.bias", f32, constant(0), valueHeads)
 		m.add(layer+"ssm_a", f32, constant(decay), valueHeads)
 		m.add(layer+"ssm_alpha.weight", f32, fill, width, valueHeads)
 		m.add(layer+"ssm_beta.weight", f32, fill, width, valueHeads)
 		m.add(layer+"ssm_norm.weight", f32, constant(1), stateLength)
-		m.add(layer+"ssm_out.weight", f32, fill, width, width)
+		m.add(layer+"ssm_out.weight", f32, fill, inner, width)
 	}
 }
 

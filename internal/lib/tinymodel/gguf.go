@@ -1,7 +1,6 @@
 package tinymodel
 
 import (
-	"bufio"
 	"cmp"
 	"encoding/binary"
 	"fmt"
@@ -10,6 +9,8 @@ import (
 	"math"
 	"slices"
 	"strings"
+
+	"github.com/ollamamax/ollamamax/internal/lib/gguffile"
 )
 
 // numberType is how a tensor's numbers are stored. Its values are those of GGUF, for tensors and for whole files.
@@ -31,22 +32,6 @@ func parseNumberType(name string) (numberType, error) {
 		return 0, fmt.Errorf("type %q: want f32 or f16", name)
 	}
 }
-
-// The types of GGUF's values.
-const (
-	typeUint8   uint32 = 0
-	typeUint32  uint32 = 4
-	typeInt32   uint32 = 5
-	typeFloat32 uint32 = 6
-	typeBool    uint32 = 7
-	typeString  uint32 = 8
-	typeArray   uint32 = 9
-)
-
-const ggufVersion = 3
-
-// alignment is the multiple of bytes at which each tensor begins.
-const alignment = 32
 
 // model is the content of a GGUF file: metadata and tensors. In the file, each key that does not begin with "general." or "tokenizer."
 // has the architecture's name as a prefix.
@@ -92,42 +77,51 @@ func (t tensor) size() int {
 
 // size returns the number of bytes in the model's file, without the padding between its parts.
 func (m model) size() int64 {
-	size := int64(len(m.header()))
+	header, _ := m.file().Header()
+	size := int64(len(header))
 	for _, t := range m.tensors {
 		size += int64(t.size())
 	}
 	return size
 }
 
-// padding returns the number of bytes from size up to the next multiple of alignment.
-func padding(size int) int { return (alignment - size%alignment) % alignment }
-
-// writeTo writes the model as a GGUF file of version 3. Its bytes must not change: recorded KV cache files are bound to their digest.
-func (m model) writeTo(w io.Writer) error {
-	m.tensors = slices.SortedFunc(slices.Values(m.tensors), func(a, b tensor) int {
-		return cmp.Or(cmp.Compare(a.layer(), b.layer()), cmp.Compare(a.name, b.name))
-	})
-
-	// The writes need no checks, because Flush returns the first error.
-	out := bufio.NewWriterSize(w, 1<<16)
-	head := m.header()
-	_, _ = out.Write(head)
-
-	var row []byte
-	previousSize := len(head)
-	for _, t := range m.tensors {
-		_, _ = out.Write(make([]byte, padding(previousSize)))
-		weightAt := t.fill(t.name, t.shape[0])
-		for r := range t.rows() {
-			row = row[:0]
-			for column := range t.shape[0] {
-				row = t.kind.append(row, weightAt(r, column))
-			}
-			_, _ = out.Write(row)
+// file returns the model as a GGUF file. Its bytes must not change: recorded KV cache files are bound to their digest.
+func (m model) file() *gguffile.File {
+	f := gguffile.New()
+	f.Unpadded = true
+	for _, key := range slices.Sorted(maps.Keys(m.kv)) {
+		name := key
+		if !strings.HasPrefix(key, "general.") && !strings.HasPrefix(key, "tokenizer.") {
+			name = fmt.Sprint(m.kv["general.architecture"], ".", key)
 		}
-		previousSize = t.size()
+		f.Set(name, gguffile.ValueOf(m.kv[key]))
 	}
-	return out.Flush()
+
+	byLayer := func(a, b tensor) int { return cmp.Or(cmp.Compare(a.layer(), b.layer()), cmp.Compare(a.name, b.name)) }
+	for _, t := range slices.SortedFunc(slices.Values(m.tensors), byLayer) {
+		listed := &gguffile.Tensor{Name: t.name, Type: uint32(t.kind), Size: int64(t.size()), Write: t.write}
+		for _, length := range t.shape {
+			listed.Shape = append(listed.Shape, uint64(length))
+		}
+		f.Tensors = append(f.Tensors, listed)
+	}
+	return f
+}
+
+// write calculates the weights and writes them, a row at a time.
+func (t tensor) write(w io.Writer) error {
+	weightAt := t.fill(t.name, t.shape[0])
+	var row []byte
+	for r := range t.rows() {
+		row = row[:0]
+		for column := range t.shape[0] {
+			row = t.kind.append(row, weightAt(r, column))
+		}
+		if _, err := w.Write(row); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 var le = binary.LittleEndian
@@ -137,81 +131,4 @@ func (kind numberType) append(b []byte, value float32) []byte {
 		return le.AppendUint16(b, float16Bits(value))
 	}
 	return le.AppendUint32(b, math.Float32bits(value))
-}
-
-// header returns the keys with their values, and the list of tensors.
-func (m model) header() []byte {
-	b := []byte("GGUF")
-	b = le.AppendUint32(b, ggufVersion)
-	b = le.AppendUint64(b, uint64(len(m.tensors)))
-	b = le.AppendUint64(b, uint64(len(m.kv)))
-
-	for _, key := range slices.Sorted(maps.Keys(m.kv)) {
-		name := key
-		if !strings.HasPrefix(key, "general.") && !strings.HasPrefix(key, "tokenizer.") {
-			name = fmt.Sprint(m.kv["general.architecture"], ".", key)
-		}
-		b = appendString(b, name)
-		b = appendValue(b, m.kv[key])
-	}
-
-	offset := 0
-	for _, t := range m.tensors {
-		b = appendString(b, t.name)
-		b = le.AppendUint32(b, uint32(len(t.shape)))
-		for _, length := range t.shape {
-			b = le.AppendUint64(b, uint64(length))
-		}
-		b = le.AppendUint32(b, uint32(t.kind))
-		b = le.AppendUint64(b, uint64(offset))
-		offset += t.size() + padding(t.size())
-	}
-	return b
-}
-
-func appendString(b []byte, s string) []byte {
-	b = le.AppendUint64(b, uint64(len(s)))
-	return append(b, s...)
-}
-
-func appendArrayHeader(b []byte, elementType uint32, length int) []byte {
-	b = le.AppendUint32(b, typeArray)
-	b = le.AppendUint32(b, elementType)
-	return le.AppendUint64(b, uint64(length))
-}
-
-// appendValue appends a value with its type.
-func appendValue(b []byte, value any) []byte {
-	switch v := value.(type) {
-	case string:
-		b = le.AppendUint32(b, typeString)
-		return appendString(b, v)
-	case []string:
-		b = appendArrayHeader(b, typeString, len(v))
-		for _, s := range v {
-			b = appendString(b, s)
-		}
-		return b
-	case []byte:
-		b = appendArrayHeader(b, typeUint8, len(v))
-	case []float32:
-		b = appendArrayHeader(b, typeFloat32, len(v))
-	case []int32:
-		b = appendArrayHeader(b, typeInt32, len(v))
-	case []bool:
-		b = appendArrayHeader(b, typeBool, len(v))
-	case uint32:
-		b = le.AppendUint32(b, typeUint32)
-	case float32:
-		b = le.AppendUint32(b, typeFloat32)
-	case bool:
-		b = le.AppendUint32(b, typeBool)
-	default:
-		// All values come from this package, so another type is a programming error.
-		panic(fmt.Sprintf("no GGUF type for %T", value))
-	}
-
-	// The remaining types have a fixed size, so Append cannot fail.
-	b, _ = binary.Append(b, le, value)
-	return b
 }

@@ -110,7 +110,7 @@ func write(path string, m model) (err error) {
 		}
 	}()
 
-	if err := m.writeTo(f); err != nil {
+	if err := m.file().Write(f); err != nil {
 		return err
 	}
 	if err := f.Chmod(0o644); err != nil {

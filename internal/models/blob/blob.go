@@ -13,7 +13,6 @@ package blob
 import (
 	"errors"
 	"math/bits"
-	"strings"
 )
 
 // PieceSize is the size of a piece in bytes. The last piece may be smaller.
@@ -32,10 +31,6 @@ var (
 	// ErrFull says that the disk is full.
 	ErrFull = errors.New("the disk is full: free up some space and try again; the download will resume where it stopped")
 )
-
-func isDigest(text string) bool {
-	return len(text) == 64 && strings.Trim(text, "0123456789abcdef") == ""
-}
 
 // Map has a bit for each piece of a blob: 1 if the piece is stored. The first piece is the lowest bit of the first byte.
 type Map []byte

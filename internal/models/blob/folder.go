@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
@@ -22,7 +23,7 @@ type Folder string
 
 // Open opens a blob without verifying it. The error is fs.ErrNotExist if the folder does not have it.
 func (f Folder) Open(digest string) (Source, error) {
-	if !isDigest(digest) {
+	if !cluster.IsDigest(digest) {
 		return nil, fs.ErrNotExist
 	}
 	return OpenFile(filepath.Join(string(f), "blobs", "sha256-"+digest))

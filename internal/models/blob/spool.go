@@ -14,6 +14,7 @@ import (
 
 	"github.com/shirou/gopsutil/v4/host"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
@@ -89,7 +90,7 @@ func (s *Spool) Digests() (all []string, err error) {
 	}
 
 	for _, e := range entries {
-		if digest, ok := strings.CutSuffix(e.Name(), ".data"); ok && isDigest(digest) {
+		if digest, ok := strings.CutSuffix(e.Name(), ".data"); ok && cluster.IsDigest(digest) {
 			all = append(all, digest)
 		}
 	}
@@ -99,7 +100,7 @@ func (s *Spool) Digests() (all []string, err error) {
 // Open returns the Partial of a blob of the given size. It has the pieces that were stored earlier. All callers share
 // one Partial for each blob.
 func (s *Spool) Open(digest string, size int64) (*Partial, error) {
-	if !isDigest(digest) || size < 0 {
+	if !cluster.IsDigest(digest) || size < 0 {
 		return nil, fmt.Errorf("open blob %.80q of %d bytes: %w", digest, size, fs.ErrInvalid)
 	}
 	return s.get(digest, size)
@@ -107,7 +108,7 @@ func (s *Spool) Open(digest string, size int64) (*Partial, error) {
 
 // Get returns the Partial of a blob in the folder, or fs.ErrNotExist.
 func (s *Spool) Get(digest string) (*Partial, error) {
-	if !isDigest(digest) {
+	if !cluster.IsDigest(digest) {
 		return nil, fs.ErrNotExist
 	}
 	return s.get(digest, -1)
@@ -204,7 +205,7 @@ func (s *Spool) Unlink(digest, path string) error {
 
 // Remove deletes a blob from the folder. A missing blob is no error.
 func (s *Spool) Remove(digest string) error {
-	if !isDigest(digest) {
+	if !cluster.IsDigest(digest) {
 		return fmt.Errorf("remove blob %.80q: %w", digest, fs.ErrInvalid)
 	}
 

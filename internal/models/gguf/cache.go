@@ -122,7 +122,10 @@ func (m *metadata) recurrentState() int64 {
 	state := float64(m.number("ssm.state_size"))
 	channels := inner + 2*float64(m.number("ssm.group_count"))*state
 	lastInputs := float64(max(m.number("ssm.conv_kernel")-1, 0))
-	return stateElementSize * int64(min(inner*state+lastInputs*channels, maxElements))
+
+	// LFM2's layers have only a convolution.
+	shortConvolution := float64(m.number("embedding_length")) * float64(max(m.number("shortconv.l_cache")-1, 0))
+	return stateElementSize * int64(min(inner*state+lastInputs*channels+shortConvolution, maxElements))
 }
 
 // fullAttentionEvery has the n for which every nth layer attends to the whole context, for architectures whose files do not specify it.

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/lib/gguffile"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
@@ -55,10 +56,7 @@ func OllamaOnly(m manifest.Manifest, open func(manifest.Blob) (io.ReadCloser, er
 
 // patchedArchitecture returns the architecture of a file that needs Ollama's patches, or "".
 func patchedArchitecture(file io.Reader) string {
-	r, count, err := beginHeader(file)
-	if err != nil {
-		return ""
-	}
+	r := gguffile.NewReader(file, headerLimits)
 
 	// Stop reading as soon as the architecture alone decides the question.
 	h := &metadata{values: map[string][]int64{}}
@@ -77,33 +75,33 @@ func patchedArchitecture(file io.Reader) string {
 	if key, needed := neededKeys[h.architecture]; needed && h.values[h.architecture+"."+key] == nil {
 		return h.architecture
 	}
-	if hasOllamaTensors(r, count, h.architecture) {
+	if hasOllamaTensors(r, h.architecture) {
 		return h.architecture
 	}
 	return ""
 }
 
 // hasOllamaTensors reads the list of tensors, and reports whether only Ollama accepts it.
-func hasOllamaTensors(r *headerReader, count uint64, architecture string) bool {
+func hasOllamaTensors(r *gguffile.Reader, architecture string) bool {
 	var tokens, layerTokens int64
 	var hasOllamaName, outputNorm, embeddingNorm bool
-	err := eachTensor(r, count, func(name string, rows, _ int64) {
-		hasOllamaName = hasOllamaName || isOllamaTensor(name)
-		switch name {
+	for t := range r.Tensors {
+		hasOllamaName = hasOllamaName || isOllamaTensor(t.Name)
+		switch t.Name {
 		case "token_embd.weight":
-			tokens = rows
+			tokens = rowsOf(t)
 		case "per_layer_token_embd.weight":
-			layerTokens = rows
+			layerTokens = rowsOf(t)
 		case "output_norm.weight":
 			outputNorm = true
 		case "token_embd_norm.weight":
 			embeddingNorm = true
 		}
-	})
+	}
 	if hasOllamaName {
 		return true
 	}
-	if err != nil {
+	if r.Err() != nil {
 		return false
 	}
 

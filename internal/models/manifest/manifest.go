@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
@@ -142,9 +143,7 @@ func DigestOf(data []byte) string {
 }
 
 // IsDigest reports whether text consists of 64 lower-case hexadecimal digits.
-func IsDigest(text string) bool {
-	return len(text) == 2*sha256.Size && strings.Trim(text, "0123456789abcdef") == ""
-}
+func IsDigest(text string) bool { return cluster.IsDigest(text) }
 
 // CutDigest removes the prefix "sha256:" from a digest, or "sha256-", which file names have. It reports whether the text was such a digest.
 func CutDigest(text string) (string, bool) {

@@ -13,6 +13,7 @@ import (
 	"errors"
 	"log/slog"
 	"maps"
+	"slices"
 	"strings"
 	"sync"
 
@@ -112,12 +113,8 @@ func (c *Copies) provide(ctx context.Context, model string, weights manifest.Blo
 }
 
 func (c *Copies) isComplete(ctx context.Context, r *record) bool {
-	for _, digest := range r.digests() {
-		if !c.engine.HasBlob(ctx, digest) {
-			return false
-		}
-	}
-	return true
+	isMissing := func(digest string) bool { return !c.engine.HasBlob(ctx, digest) }
+	return !slices.ContainsFunc(r.digests(), isMissing)
 }
 
 // Doubt makes the next Get check whether the engine still has a copy.

@@ -57,12 +57,10 @@ func parse(data []byte) (Model, error) {
 
 // Push has the engine push a model, and returns its manifest. Only the wanted blobs are transferred.
 func (s *Stock) Push(ctx context.Context, name manifest.Name, model string, wanted ...manifest.Wanted) ([]byte, error) {
-	select {
-	case s.pushing <- struct{}{}:
-		defer func() { <-s.pushing }()
-	case <-ctx.Done():
+	if s.pushing.Acquire(ctx, 1) != nil {
 		return nil, context.Cause(ctx)
 	}
+	defer s.pushing.Release(1)
 
 	data, err := s.deps.Export(ctx, name, model, wanted...)
 	if err != nil {

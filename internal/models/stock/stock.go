@@ -20,6 +20,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
@@ -62,8 +64,8 @@ type Model struct {
 // Stock is what the engine holds. It is safe for concurrent use.
 type Stock struct {
 	deps    Deps
-	looking chan struct{} // held during Rescan, so that an older result cannot overwrite a newer one
-	pushing chan struct{} // held during Push, so that the engine pushes one model at a time
+	looking *semaphore.Weighted // held during Rescan, so that an older result cannot overwrite a newer one
+	pushing *semaphore.Weighted // held during Push, so that the engine pushes one model at a time
 	// outdated has, by model name, the listed modification time that HasChanged last reported as outdated.
 	outdated sync.Map
 
@@ -74,6 +76,7 @@ type Stock struct {
 	models     map[string]Model              // the engine's models, by digest
 	used       map[string]bool               // the blobs that these models use
 	shared     map[string]int64              // see sharedBytes; replaced, but never modified
+	combined   map[string]bool               // see combinedNames; replaced, but never modified
 	footprints map[string]*cluster.Footprint // by the model's digest; nil if the model's file does not say
 	damaged    map[string]fs.FileInfo        // corrupted blobs, each with its file's state when the damage was found
 	checked    map[string]time.Time          // when each blob was last verified
@@ -89,8 +92,8 @@ const (
 func New(deps Deps) (*Stock, error) {
 	s := &Stock{
 		deps:       deps,
-		looking:    make(chan struct{}, 1),
-		pushing:    make(chan struct{}, 1),
+		looking:    semaphore.NewWeighted(1),
+		pushing:    semaphore.NewWeighted(1),
 		models:     map[string]Model{},
 		footprints: map[string]*cluster.Footprint{},
 		damaged:    map[string]fs.FileInfo{},
@@ -106,20 +109,53 @@ func New(deps Deps) (*Stock, error) {
 func (s *Stock) checksFile() string { return filepath.Join(s.deps.Dir, checksFile) }
 
 // Rescan rescans the engine's folder for the models that the engine lists. It returns false if something could not be read.
-func (s *Stock) Rescan(ctx context.Context) bool {
-	select {
-	case s.looking <- struct{}{}:
-		defer func() { <-s.looking }()
-	case <-ctx.Done():
+func (s *Stock) Rescan(ctx context.Context) bool { return s.scan(ctx, s.locate) }
+
+// RescanBlobs is Rescan for an engine whose manifests have not changed. It opens none of them, and neither has the engine do so.
+func (s *Stock) RescanBlobs(ctx context.Context) bool { return s.scan(ctx, s.lastLocation) }
+
+// location is what only the engine's manifests tell.
+type location struct {
+	dir      *folder.Folder
+	isLocked bool
+	combined map[string]bool
+}
+
+func (s *Stock) locate(ctx context.Context, listed []cluster.Model) location {
+	dir, isLocked := s.findFolder(ctx, listed)
+	return location{dir, isLocked, combinedNames(dir, listed)}
+}
+
+func (s *Stock) lastLocation(context.Context, []cluster.Model) location {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return location{s.folder, s.locked, s.combined}
+}
+
+// combinedNames returns the names under which a folder has several variants of a model. dir may be nil.
+func combinedNames(dir *folder.Folder, listed []cluster.Model) map[string]bool {
+	combined := map[string]bool{}
+	for _, model := range listed {
+		if name, err := manifest.ParseName(model.Name); err == nil && dir != nil && dir.Variants(name) > 1 {
+			combined[model.Name] = true
+		}
+	}
+	return combined
+}
+
+func (s *Stock) scan(ctx context.Context, locate func(context.Context, []cluster.Model) location) bool {
+	if s.looking.Acquire(ctx, 1) != nil {
 		return false
 	}
+	defer s.looking.Release(1)
 
 	listed, isOllama := s.deps.Models()
 	if !isOllama {
 		return false
 	}
 
-	dir, locked := s.findFolder(ctx, listed)
+	found := locate(ctx, listed)
+	dir := found.dir
 	blobs := map[string]int64{}
 	if dir != nil {
 		var err error
@@ -136,7 +172,7 @@ func (s *Stock) Rescan(ctx context.Context) bool {
 		if l.Digest == "" || cluster.CloudModel(l.Name) {
 			continue
 		}
-		m, err := s.readManifest(ctx, l, dir, locked)
+		m, err := s.readManifest(ctx, l, dir, found.isLocked)
 		if errors.Is(err, manifest.ErrNoLayers) {
 			continue
 		}
@@ -155,7 +191,8 @@ func (s *Stock) Rescan(ctx context.Context) bool {
 
 	s.mu.Lock()
 	s.folder = dir
-	s.locked = locked
+	s.locked = found.isLocked
+	s.combined = found.combined
 	s.blobs = blobs
 	s.models = models
 	s.used = used
@@ -334,6 +371,7 @@ type Told struct {
 	Footprints map[string]*cluster.Footprint // by the model's digest
 	Damaged    map[string]bool               // digests of models with a damaged blob
 	Shared     map[string]int64              // bytes that a model shares with other names, by the model's digest
+	Combined   map[string]bool               // the names with several variants of a model
 }
 
 // Report returns the report for other nodes.
@@ -347,6 +385,7 @@ func (s *Stock) Report() Told {
 	defer s.mu.Unlock()
 
 	t.Shared = s.shared
+	t.Combined = s.combined
 	for model, m := range s.models {
 		if f := s.footprints[model]; f != nil {
 			t.Footprints[model] = f

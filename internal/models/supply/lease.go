@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -123,11 +124,7 @@ func (x *Supplier) grant(digest string, to cluster.NodeID, req leaseRequest) (bo
 	l := &x.leases
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	for leased, held := range l.byDigest {
-		if now.Sub(held.renewedAt) > leaseTimeout || dead[held.node] {
-			delete(l.byDigest, leased)
-		}
-	}
+	maps.DeleteFunc(l.byDigest, func(_ string, held lease) bool { return now.Sub(held.renewedAt) > leaseTimeout || dead[held.node] })
 
 	held, isLeased := l.byDigest[digest]
 	if isLeased && held.node != to {

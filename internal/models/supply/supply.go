@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 	"github.com/ollamamax/ollamamax/internal/models/exchange"
@@ -205,14 +206,7 @@ func (s *Supply) Err() error { return s.err }
 // Partial returns the blob in the spool. Call it only after Coming or Downloading has been closed.
 func (s *Supply) Partial() *blob.Partial { return s.partial }
 
-func (s *Supply) ended() bool {
-	select {
-	case <-s.done:
-		return true
-	default:
-		return false
-	}
-}
+func (s *Supply) ended() bool { return periodic.IsClosed(s.done) }
 
 // Progress is how far a Supply is.
 type Progress struct {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"net/url"
 	"time"
@@ -47,9 +48,7 @@ func (r *Remote) request(ctx context.Context, via *http.Client, at *url.URL, hea
 		cancel(nil)
 		return nil, finalError{err}
 	}
-	for key, values := range header {
-		req.Header[key] = values
-	}
+	maps.Copy(req.Header, header)
 	// A range must refer to the uncompressed bytes.
 	req.Header.Set("Accept-Encoding", "identity")
 

@@ -16,8 +16,7 @@ const (
 	segmentSize = 16 << 10 // bytes that arrive together, at most
 )
 
-// conn is one end of a connection. Besides net.Conn's methods it has CloseWrite and SetLinger like a net.TCPConn, and Quiet
-// like a connection of package socket.
+// conn is one end of a connection. Besides net.Conn's methods it has CloseWrite and SetLinger like a net.TCPConn.
 type conn struct {
 	net           *Network
 	owner         *Process
@@ -157,14 +156,6 @@ func (c *conn) SetReadDeadline(t time.Time) error {
 
 func (c *conn) SetWriteDeadline(t time.Time) error {
 	return c.ifOpen("set", func() { c.writer.setDeadline(t) })
-}
-
-// Quiet reports whether there is nothing to read: no data, no end of the stream and no error.
-func (c *conn) Quiet() bool {
-	c.net.mu.Lock()
-	defer c.net.mu.Unlock()
-	ended := c.closed || c.gotFIN || c.broken
-	return !ended && c.received.Len() == 0
 }
 
 // ifOpen calls f with the network's lock, unless the connection is closed.

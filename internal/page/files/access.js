@@ -1,15 +1,16 @@
 // @ts-check
 // The view Access: people, keys and usage. Each role gets only the parts that the API gives it.
 import { h, code, factList, table } from './parts.js';
-import { may, me, redraw } from './feed.js';
+import { isViewer, may, me, redraw } from './feed.js';
 import { audit } from './audit.js';
 import { button } from './forms.js';
 import { gaps, loaded } from './loaded.js';
-import { changeKey, changePerson, expired, invite, makeKey, noun, removePerson, revokeKey, rotateKey } from './people.js';
+import { changeKey, changePerson, expired, invite, inviteAgain, makeKey, noun, removePerson, revokeKey, rotateKey, withExpired } from './people.js';
 import { bookmark } from './address.js';
 import { programs } from './programs.js';
 import { restrictions, roles, userLimits } from './rights.js';
 import { newSecret } from './secret.js';
+import { themeChoice } from './theme-choice.js';
 import { days, grouped, lastUsed, smallCharts, today, usage, usagePath } from './usage.js';
 
 /**
@@ -33,7 +34,9 @@ const top = (text, ...actions) => h('div', { class: 'head' },
  * @returns {unknown[]}
  */
 export function access(rest) {
-  if (!me.token) return [top('You are not signed in. To manage users and API keys, run `ollamamax ui` on this machine.'), programs()];
+  if (!me.token) {
+    return [top('You are not signed in. To manage users and API keys, run `ollamamax ui` on this machine.'), programs(), themeChoice()];
+  }
   const own = me.user ? loaded('/api/v1/me', may('administrator') ? 30000 : 5000) : undefined;
   if (own && !own.value) return [top(''), gaps(own)];
   /** @type {Key | undefined} */
@@ -42,11 +45,12 @@ export function access(rest) {
     return ['changes', 'refused'].includes(rest) ? audit(rest === 'refused') : everybody();
   }
   return [
-    top('Your role, limits and usage.'),
-    programs(),
-    own && key && [yours(key, own.value.usage, own.value), usage('Your usage', own)],
+    top(isViewer() ? 'You can see the cluster, but not use its models. An admin can change your role.' : 'Your role, limits and usage.'),
+    !isViewer() && programs(),
+    own && key && [yours(key, own.value.usage, own.value), !isViewer() && usage('Your usage', own)],
     may('operator') && usage('Usage of all users', loaded(usagePath), true),
     bookmark(),
+    themeChoice(),
   ];
 }
 
@@ -72,13 +76,14 @@ function everybody() {
     top('Manage users, API keys, rate limits and quotas.',
       button('Create API key', makeKey),
       h('button', { type: 'button', class: 'main', onclick: () => invite() }, 'Invite a user')),
-    newSecret(),
+    newSecret(all.filter(k => !expired(k))),
     programs(),
     (search || Math.max(all.length, people.value?.users.length) > rows)
       && h('div', { class: 'pull', 'data-key': 'search' },
         h('label', {}, 'Search by user or key ID', h('input', { type: 'search', oninput: find }))),
     h('section', { 'data-key': 'people' }, h('h2', {}, 'Users and API keys'),
-      gaps(people) || gaps(keys), people.value && keys.value && usersTable(people.value.users, all, used, keys.value)),
+      gaps(people) || gaps(keys),
+      people.value && keys.value && usersTable(withExpired(people.value.users, all), all, used, keys.value)),
     usage('Usage', use, true),
     bookmark(),
     h('section', {}, h('h2', {}, 'Audit log'), h('p', { class: 'row audits' },
@@ -114,7 +119,7 @@ function userRow(p, all, use, chart, { quotas = [], user_limits: shared }) {
   const own = all.filter(k => k.user === p.name && !expired(k) && (p.invited || k.kind !== 'invitation'));
   const strongest = own.find(k => k.role === p.role);
   const alike = new Set(own.map(k => k.role + restrictions(k))).size === 1;
-  const state = p.invited ? 'invited' : p.keys === 0 && 'no API key';
+  const state = p.invited ? 'invited' : p.expiredKey ? 'access has expired' : p.keys === 0 && 'no API key';
   const meters = quotas.filter(q => q.key ? own.length === 1 && q.key === own[0].id : q.user === p.name);
   return h('tr', { 'data-key': 'user ' + p.name },
     h('th', { scope: 'row' }, p.name, h('small', {}, [p.name === me.user && 'you', state].filter(Boolean).join(', '))),
@@ -123,7 +128,8 @@ function userRow(p, all, use, chart, { quotas = [], user_limits: shared }) {
     h('td', { class: 'opt' }, chart),
     h('td', { class: 'num today' }, today(use, meters)),
     h('td', { class: 'acts' },
-      strongest ? button('Edit', () => changePerson(p, strongest), p.name) : button('Invite', () => invite(p.name), p.name),
+      strongest ? button('Edit', () => changePerson(p, strongest), p.name)
+        : button('Invite', () => p.expiredKey ? inviteAgain(p.expiredKey) : invite(p), p.name),
       button('Remove…', () => removePerson(p, all), p.name)));
 }
 

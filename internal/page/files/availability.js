@@ -1,13 +1,12 @@
 // @ts-check
-// Whether a model can be used now, and if not, why.
+// Whether a model can be used now, and if not, why. The node decides that, and this file puts it into words.
 import { h, sign, tag } from './parts.js';
 import { now } from './feed.js';
 import { holders } from './engines.js';
-import { hasEngineDown, isAway, nodes } from './members.js';
 
 /**
  * @typedef {import('./engines.js').Model} Model
- * @typedef {import('./members.js').Presence & {state: string, unavailable?: string, no_wake?: string}} Machine
+ * @typedef {import('./engines.js').Replica} Replica
  * @typedef {{subject: string, state: string}} Obstacle what keeps a replica from serving, such as "pc" and "reserved"
  * @typedef {{subjects: string[], state: string, models: string[]}} Outage
  */
@@ -30,24 +29,23 @@ const isOrAre = names => names.length === 1 ? 'is' : 'are';
 /** Returns a clause such as "pc and tower are away". @type {(names: string[], state: string) => string} */
 export const clause = (names, state) => `${listOf(names)} ${isOrAre(names)} ${state}`;
 
-/** @type {(r: import('./engines.js').Replica & {down?: boolean}) => Obstacle | undefined} */
-function obstacle(r) {
-  /** @type {Machine | undefined} */
-  const node = nodes().find(n => n.name === r.node);
-  const canWake = r.asleep && !node?.no_wake;
+/** A node of release 0.10.0 does not say whether a model is available. @type {(m: Model) => boolean} */
+export const isUnavailable = m => m.available === false && holders(m).length > 0;
 
-  if (r.condition === 'dead' && !canWake) return { subject: r.node, state: node && isAway(node) ? 'away' : 'offline' };
-  if (node?.unavailable) return { subject: r.node, state: 'reserved' };
-  if (node && node.state !== 'active') return { subject: r.node, state: 'drained' };
-  if (hasEngineDown(r) && !canWake) return { subject: `the engine of ${r.node}`, state: 'offline' };
-  return undefined;
+/** Whether the model is available although none of its replicas serves. @type {(m: Model) => boolean} */
+export const hasOnlyFallback = m => m.available === true && holders(m).every(r => r.outage);
+
+/** A replica on a drained or reserved node can still be copied and unloaded. @type {(r: Replica) => boolean} */
+export const isReachable = r => !['away', 'offline', 'engine_offline'].includes(r.outage ?? '');
+
+/** @type {(r: Replica) => Obstacle} */
+function obstacle({ node, outage = '' }) {
+  if (outage === 'engine_offline') return { subject: `the engine of ${node}`, state: 'offline' };
+  return { subject: node, state: outage === 'cannot_run' ? 'short of nodes that lend memory' : outage };
 }
 
-/** Returns no obstacle if any replica can serve. @type {(m: Model) => Obstacle[]} */
-function obstaclesOf(m) {
-  const all = holders(m).map(obstacle);
-  return all.every(found => found !== undefined) ? all : [];
-}
+/** @type {(m: Model) => Obstacle[]} */
+const obstaclesOf = m => isUnavailable(m) ? holders(m).map(obstacle) : [];
 
 /** Groups the unavailable models by node. Nodes with the same state and models share an entry. @type {(list: Model[]) => Outage[]} */
 function outages(list) {
@@ -77,7 +75,7 @@ export function whyUnavailable(name) {
 /** Returns the names of the nodes that can serve a model now. @type {(name: string) => string[]} */
 export function servingNodes(name) {
   const replicas = models().filter(m => tag(m.name) === tag(name).toLowerCase()).flatMap(holders);
-  return [...new Set(replicas.filter(r => !obstacle(r)).map(r => r.node))];
+  return [...new Set(replicas.filter(r => !r.outage).map(r => r.node))];
 }
 
 /** Whether a model is unavailable for another reason than that its nodes are away. */
@@ -85,7 +83,7 @@ export const hasUnexpectedOutage = () => models().flatMap(obstaclesOf).some(foun
 
 /** Names the models that a node can serve now. @returns {HTMLElement | false} */
 export function availableModels() {
-  const names = models().filter(m => holders(m).some(r => !obstacle(r))).map(m => tag(m.name));
+  const names = models().filter(m => m.available).map(m => tag(m.name));
   return names.length > 0 && h('p', { class: 'advice available', 'data-key': 'available' },
     h('b', {}, listOf(names)), ` ${isOrAre(names)} available.`);
 }
@@ -94,11 +92,19 @@ export function availableModels() {
 const sentence = ({ subjects, state, models }) =>
   [' ', h('b', {}, listOf(models)), ` ${isOrAre(models)} unavailable, because ${clause(subjects, state)}.`];
 
-/** Names the models that no node can serve now. @returns {HTMLElement | false} */
+/** Names the models that no node can serve now, below the Overview's verdict. @returns {HTMLElement | false} */
 export function unavailableModels() {
   const all = outages(models());
   return all.length > 0 && h('p', { class: 'advice unavailable', 'data-key': 'unavailable' },
     hasUnexpectedOutage() && sign('look'),
     all.slice(0, maxSentences).map(sentence),
     all.length > maxSentences && [' ', h('a', { href: '#/models' }, 'See all models.')]);
+}
+
+/** Says the same in the other views, about all models or those of a list. @type {(list?: Model[]) => HTMLElement | false} */
+export function outageBanner(list = models()) {
+  const all = outages(list);
+  const isExpected = all.every(outage => outage.state === 'away');
+  return all.length > 0 && h('div', { class: 'banner outages', 'data-key': 'outages' },
+    sign(isExpected ? 'rest' : 'look'), h('p', {}, all.map(sentence)));
 }

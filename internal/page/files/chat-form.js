@@ -1,20 +1,19 @@
 // @ts-check
 // The form below a chat. It edits the open chat's draft and settings.
-import { h, morph, morphKids, sign, tell } from './parts.js';
+import { h, morph, morphKids, sign } from './parts.js';
 import { icon, iconButton, squareButton } from './icons.js';
 import { isGuest } from './feed.js';
+import { attach, attaching } from './chat-attach.js';
 import { systemPrompt } from './chat-dialogs.js';
-import { changed, saveNow } from './chat-keeper.js';
+import { changed } from './chat-keeper.js';
 import { bestModel, chatModels, offerOf } from './chat-models.js';
-import { maxPictures, readPicture, thumbnail } from './chat-pictures.js';
-import { onEnter } from './chat-question.js';
+import { thumbnail } from './chat-pictures.js';
+import { onEnter, touchOnly } from './chat-question.js';
 import { responses } from './chat-responses.js';
 import { hasDraft, isBlank } from './chat-store.js';
+import { rememberChoice } from './chat-tab.js';
 
 /** @typedef {import('./chat-store.js').Chat} Chat */
-
-/** @type {(model: string) => void} */
-export const tellBlind = model => tell(`${model} does not support images. Choose a vision model, or remove the images.`);
 
 /** @type {(text: string) => HTMLElement} */
 const wide = text => h('span', { class: 'wide' }, text);
@@ -24,6 +23,7 @@ export class Form {
   go = h('button', {});
   #trouble = h('p', { class: 'trouble', role: 'status' });
   #pictures = h('div', { class: 'pictures' });
+  #reading = h('p', { class: 'reading', role: 'status' });
   #pick = h('select', { 'aria-label': 'Model', onchange: () => this.#pickModel() });
   #files = h('input', { type: 'file', accept: 'image/*', multiple: true, hidden: true });
   #attach = iconButton('image', wide('Attach image'), { onclick: () => this.#files.click() });
@@ -31,8 +31,10 @@ export class Form {
   #think = iconButton('bulb', wide('Think'), { title: 'Let the model think before it responds', onclick: () => this.#toggleThinking() });
   /** The model that the form has selected by itself, or '' once the user has chosen one. */
   #preselected = '';
+  /** @type {string[]} */
+  #shownPictures = [];
 
-  el = h('form', { class: 'say-it' }, this.#trouble, this.#pictures, this.input,
+  el = h('form', { class: 'say-it' }, this.#trouble, this.#pictures, this.#reading, this.input,
     h('div', { class: 'row' }, this.#files, this.#attach, this.#system, this.#think,
       h('span', { class: 'pick' }, this.#pick, icon('down')), this.go));
 
@@ -47,18 +49,22 @@ export class Form {
     this.el.onsubmit = (/** @type {Event} */ event) => {
       event.preventDefault();
       const writing = responses.get(open());
+      this.focusDraft();
       if (writing) writing.stop();
       else actions.send();
     };
-    this.input.onkeydown = onEnter(() => { if (!responses.has(open())) actions.send(); });
+    // One button sends and stops, so the second click of a double click would do the opposite of the first.
+    this.el.onclick = (/** @type {MouseEvent} */ event) => {
+      if (event.detail < 2 || !event.composedPath().includes(this.go)) return;
+      event.preventDefault();
+      this.focusDraft();
+    };
+    this.input.onkeydown = onEnter(actions.send);
     this.input.oninput = () => {
       open().draft.text = this.input.value;
       changed(open());
     };
 
-    this.input.onpaste = (/** @type {ClipboardEvent} */ { clipboardData: data }) => {
-      if (data && !data.types.includes('text/plain')) this.addPictures([...data.files]);
-    };
     this.#files.onchange = () => {
       this.addPictures([...this.#files.files]);
       this.#files.value = '';
@@ -70,8 +76,16 @@ export class Form {
     const { draft } = this.open();
     if (this.input.value !== draft.text) this.input.value = draft.text;
 
+    const shown = this.#shownPictures;
+    if (shown.length === draft.pictures.length && shown.every((picture, i) => picture === draft.pictures[i])) return;
+    this.#shownPictures = [...draft.pictures];
     this.#pictures.replaceChildren(...draft.pictures.map((picture, i) => h('div', {}, thumbnail(picture, i),
       squareButton('close', `Remove image ${i + 1}`, { class: 'remove', onclick: () => this.#removePicture(i) }))));
+  }
+
+  /** Has typing go into the draft, and not press Send or Stop. On a phone, that would open the keyboard over the response. */
+  focusDraft() {
+    (touchOnly.matches ? this.go : this.input).focus({ preventScroll: true });
   }
 
   /** Draws all but the draft. @param {string} warning */
@@ -80,6 +94,7 @@ export class Form {
     const { sees, thinks } = offerOf(chat.model);
 
     morphKids(this.#trouble, warning ? [sign('look'), h('span', {}, warning)] : []);
+    morphKids(this.#reading, attaching.has(chat) ? [new Text('Reading images…')] : []);
     const advice = isGuest() ? 'Ask the person who invited you for one.' : 'Pull one in the Models view.';
     this.input.placeholder = chatModels()?.length === 0 && !warning ? `There is no chat model yet. ${advice}` : 'Send a message';
 
@@ -108,22 +123,11 @@ export class Form {
   }
 
   /** Adds pictures to the chat that is open now, even if another one is opened while they are read. @param {File[]} files */
-  async addPictures(files) {
-    const chat = this.open();
-    for (const file of files) {
-      if (!offerOf(chat.model).sees) return tellBlind(chat.model);
-
-      const picture = await readPicture(file).catch(problem => tell(problem.message));
-      if (!picture) continue;
-      if (chat.draft.pictures.length >= maxPictures) {
-        return tell(`A message can have at most ${maxPictures} images. Send the rest with the next one.`);
-      }
-
-      chat.draft.pictures.push(picture);
-      changed(chat);
-      saveNow(); // a picture is too large to be rescued when the page closes
+  addPictures(files) {
+    attach(this.open(), files, () => {
       this.showDraft();
-    }
+      this.actions.redraw();
+    });
   }
 
   /** @param {number} index */
@@ -157,6 +161,7 @@ export class Form {
   }
 
   #settingChanged() {
+    rememberChoice(this.open());
     if (!isBlank(this.open())) changed(this.open());
     this.actions.redraw();
   }

@@ -2,7 +2,8 @@
 // Holds the chats that this page has opened, and saves their changes. Each chat is one object for as long as the page lives, so
 // a chat that cannot be saved can still be listed and opened.
 import { deleteChats, emptyDraft, entryOf, isBlank, listChats, newID, readChat, saveChat } from './chat-store.js';
-import { dropAllRescued, dropRescued, rescue, rescueKey, rescuedChats } from './chat-rescue.js';
+import { merge } from './chat-merge.js';
+import { dropAllRescued, dropRescued, isRescue, rescue, rescueKey, rescuedChats } from './chat-rescue.js';
 
 /**
  * @typedef {import('./chat-store.js').Chat} Chat
@@ -22,12 +23,26 @@ const failures = new Map();
 
 const otherTabs = new BroadcastChannel('ollamamax-chats');
 
-/** Emits "saved" after each attempt to save, and "elsewhere" when another tab has changed the database. */
+/**
+ * Emits "saved" after each attempt to save, and "elsewhere" when another tab has changed the database. "merged" and "deleted" say what
+ * another tab has done to the chat that is their detail.
+ */
 export const keeper = new EventTarget();
 
 const recovered = rescuedChats().then(chats => chats.forEach(adopt), () => { /* the browser may forbid storage */ });
 
-otherTabs.onmessage = () => keeper.dispatchEvent(new Event('elsewhere'));
+otherTabs.onmessage = ({ data }) => {
+  for (const chat of known) if (data.deleted?.includes(chat.id)) deletedElsewhere(chat);
+  if (data === 'deleted') known.forEach(checkStillStored); // a tab of 0.10.0 names no IDs
+  keeper.dispatchEvent(new Event('elsewhere'));
+};
+
+// A tab that was closed cannot store its last changes, so the remaining tabs do it.
+addEventListener('storage', async event => {
+  if (!isRescue(event)) return;
+  for (const copy of await rescuedChats()) await save(copy);
+  keeper.dispatchEvent(new Event('elsewhere'));
+});
 
 // Phones end hidden pages without an event.
 document.addEventListener('visibilitychange', () => { if (document.hidden) saveNow(); });
@@ -53,16 +68,15 @@ export async function findChat(owner, id) {
   return chat;
 }
 
-/**
- * Takes over what another tab has stored, unless this page is changing the chat too. Returns whether it has done so.
- * @type {(chat: Chat, isBusy: () => boolean) => Promise<boolean>}
- */
-export async function catchUp(chat, isBusy) {
-  const stored = await readChat(chat.owner, chat.id).catch(() => undefined);
-  if (!stored || stored.saved <= chat.saved || unsaved.has(chat) || isBusy()) return false;
+/** Takes in what other tabs have stored of a chat. @param {Chat} chat */
+export async function catchUp(chat) {
+  const { saved } = chat;
+  const stored = await readChat(chat.owner, chat.id).catch(() => null);
+  if (stored && stored.saved > chat.saved) takeIn(chat, stored);
 
-  Object.assign(chat, stored);
-  return true;
+  // A chat that has only a draft is removed when that is erased.
+  const isErased = stored === undefined && saved > 0 && saved === chat.saved && chat.turns.length === 0 && !isBlank(chat);
+  if (isErased && !unsaved.has(chat)) takeIn(chat, { ...chat, draft: emptyDraft(), ...chat.hasOwnSystem && { system: '', hasOwnSystem: false } });
 }
 
 /** Lists a user's chats, the newest first. @type {(owner: string) => Promise<Entry[]>} */
@@ -95,16 +109,11 @@ export function saveNow() {
 
 /** Deletes chats for good. @param {string[]} ids */
 export async function discard(ids) {
-  for (const chat of known) {
-    if (!ids.includes(chat.id)) continue;
-    known.delete(chat);
-    unsaved.delete(chat);
-    failures.delete(chat);
-  }
+  for (const chat of known) if (ids.includes(chat.id)) forget(chat);
 
   ids.forEach(dropAllRescued);
   await deleteChats(ids);
-  otherTabs.postMessage('deleted');
+  otherTabs.postMessage({ deleted: ids });
 }
 
 /** Says why some of a user's text exists only on this page, or ''. @type {(owner: string) => string} */
@@ -123,6 +132,31 @@ export function whyUnsaved(owner) {
 function adopt(chat) {
   known.add(chat);
   changed(chat);
+}
+
+/** @param {Chat} chat */
+function forget(chat) {
+  known.delete(chat);
+  unsaved.delete(chat);
+  failures.delete(chat);
+}
+
+/** @type {(chat: Chat, stored: Chat) => void} */
+function takeIn(chat, stored) {
+  merge(chat, stored);
+  keeper.dispatchEvent(new CustomEvent('merged', { detail: chat }));
+}
+
+/** @param {Chat} chat */
+function deletedElsewhere(chat) {
+  forget(chat);
+  keeper.dispatchEvent(new CustomEvent('deleted', { detail: chat }));
+}
+
+/** @param {Chat} chat */
+async function checkStillStored(chat) {
+  const wasStored = chat.saved > 0 && chat.turns.length > 0;
+  if (wasStored && await readChat(chat.owner, chat.id).catch(() => null) === undefined) deletedElsewhere(chat);
 }
 
 /** Returns whether every unsaved change has a copy. */
@@ -152,8 +186,9 @@ async function keepSaving(chat) {
 async function save(chat) {
   const key = rescueKey(chat); // saving may change it
   try {
-    const revision = await saveChat(chat);
-    if (revision === chat.revision) unsaved.delete(chat);
+    const revision = await saveChat(chat, stored => takeIn(chat, stored));
+    if (revision === 'deleted') deletedElsewhere(chat);
+    else if (revision === chat.revision) unsaved.delete(chat);
   } catch (problem) {
     if (known.has(chat)) failures.set(chat, problem);
     return;

@@ -12,7 +12,7 @@ import { loadMarkdown, turnView } from './chat-turn.js';
 
 export class Log {
   el = h('div', { class: 'log', role: 'log', 'aria-label': 'Conversation' });
-  /** @type {{turn: Turn, view: import('./chat-turn.js').TurnView}[]} */
+  /** @type {{turn: Turn, view: import('./chat-turn.js').TurnView, drawn?: string}[]} */
   #shown = [];
   #isPlanned = false;
   #notBefore = 0;
@@ -40,11 +40,17 @@ export class Log {
       const view = turnView(turn, this.actionsFor(this.#shown.length));
       this.#shown.push({ turn, view });
       this.el.append(view.el);
-      if (turn !== chat.turns.at(-1)) view.draw();
     }
 
+    // Another tab can add turns behind the one that is being written here, and can write any of them.
     const writing = responses.get(chat);
-    this.#shown.at(-1)?.view.draw(writing?.status(), writing?.hasLostNode());
+    for (const shown of this.#shown) {
+      const { answer } = shown.turn, isWritten = answer === writing?.answer;
+      const state = [answer.revision, answer.text.length, answer.foot, isWritten].join(); // 0.10.0 counts no revisions
+      if (isWritten) shown.view.draw(writing.status(), writing.hasLostNode());
+      else if (state !== shown.drawn) shown.view.draw();
+      shown.drawn = state;
+    }
   }
 
   /** Draws new text, and follows it. */

@@ -12,7 +12,7 @@ import { thumbnail } from './chat-pictures.js';
  */
 
 /** An on-screen keyboard has no Shift+Enter, so its Enter begins a new line. */
-const touchOnly = matchMedia('(hover: none) and (pointer: coarse)');
+export const touchOnly = matchMedia('(hover: none) and (pointer: coarse)');
 
 /** Has the Enter key submit a field's form. @type {(submit: () => void) => (event: KeyboardEvent) => void} */
 export const onEnter = submit => event => {

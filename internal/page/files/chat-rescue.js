@@ -1,17 +1,18 @@
 // @ts-check
 // Carries a chat's last changes across a reload. The database cannot finish a write while the page closes, but localStorage can.
 // That holds only a few megabytes, so a copy refers to its pictures, which the database has already.
+import { reference } from './chat-merge.js';
 import { readChat, thisPage } from './chat-store.js';
 
 /** @typedef {import('./chat-store.js').Chat} Chat */
 
 const prefix = 'ollamamax-unsaved-chat ';
 
-/** @type {(picture: string) => string} */
-const reference = picture => `${picture.length} ${picture.slice(picture.length / 2, picture.length / 2 + 64)}`;
-
 /** Two tabs may each leave a copy of one chat. @type {(chat: Chat) => string} */
 export const rescueKey = chat => `${prefix}${chat.id} ${chat.rescuedFrom ?? thisPage}`;
+
+/** Whether another tab has just left a copy. @type {(event: StorageEvent) => boolean} */
+export const isRescue = ({ key, newValue }) => Boolean(newValue && key?.startsWith(prefix));
 
 /** Returns whether the copy was written. @type {(chat: Chat) => boolean} */
 export function rescue(chat) {

@@ -1,7 +1,8 @@
 // @ts-check
 // The responses that are being generated. A chat has at most one, which goes on whichever chat or view is open.
-import { offerOf } from './chat-models.js';
+import { isBlind, offerOf } from './chat-models.js';
 import { changed, saveNow } from './chat-keeper.js';
+import { newID } from './chat-store.js';
 import { Writing } from './chat-stream.js';
 
 /**
@@ -18,7 +19,7 @@ export const isResponding = id => [...responses.keys()].some(chat => chat.id ===
 /** Returns a turn that has no response yet. @type {(question: string, pictures: string[]) => Turn} */
 export function newTurn(question, pictures) {
   const foot = 'This response is incomplete. Its page was closed, or it is still running in another tab.';
-  return { question, pictures, answer: { text: '', thoughts: '', node: '', seams: [], foot } };
+  return { id: newID(), question, pictures, answer: { text: '', thoughts: '', node: '', seams: [], foot } };
 }
 
 /**
@@ -28,12 +29,15 @@ export function newTurn(question, pictures) {
  */
 export async function respond(chat, view) {
   const { answer } = chat.turns[chat.turns.length - 1];
-  const { sees, thinks } = offerOf(chat.model);
+  const answerChanged = () => {
+    answer.revision = (answer.revision ?? 0) + 1;
+    changed(chat);
+  };
 
   // Ollama lets a model think by default, so only the exception is sent.
-  const think = thinks && chat.think === false ? false : undefined;
-  const writing = new Writing(answer, { model: chat.model, messages: messages(chat, sees), think }, () => {
-    changed(chat);
+  const think = offerOf(chat.model).thinks && chat.think === false ? false : undefined;
+  const writing = new Writing(answer, { model: chat.model, messages: messages(chat), think }, () => {
+    answerChanged();
     view.grew();
   });
 
@@ -43,21 +47,27 @@ export async function respond(chat, view) {
   await writing.run();
 
   responses.delete(chat);
-  changed(chat);
+  answerChanged();
   saveNow();
   view.ended();
   await writing.lookBack();
 }
 
-/** Returns a chat as models get it, without earlier questions that got no response. @type {(chat: Chat, sees: boolean) => import('./chat-stream.js').Message[]} */
-function messages({ system, turns }, sees) {
+/**
+ * Returns a chat as its model gets it. A question that got no response is joined with the next one, because some templates refuse two
+ * user messages in a row.
+ * @param {Chat} chat
+ */
+function messages({ model, system, turns }) {
+  /** @type {import('./chat-stream.js').Message[]} */
   const all = system ? [{ role: 'system', content: system }] : [];
 
-  for (const turn of turns) {
-    const { question, pictures, answer } = turn;
-    if (!answer.text && turn !== turns.at(-1)) continue;
+  for (const { question, pictures, answer } of turns) {
+    const unanswered = all.at(-1)?.role === 'user' ? all.pop() : undefined;
+    const content = [unanswered?.content, question].filter(Boolean).join('\n\n');
+    const images = isBlind(model) ? [] : [...unanswered?.images ?? [], ...pictures];
 
-    all.push({ role: 'user', content: question, ...sees && pictures.length > 0 && { images: pictures } });
+    all.push({ role: 'user', content, ...images.length > 0 && { images } });
     if (answer.text) all.push({ role: 'assistant', content: answer.text });
   }
   return all;

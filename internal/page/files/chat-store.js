@@ -1,5 +1,6 @@
 // @ts-check
 // Stores chats in the browser's database. Each belongs to one account, and stays until its user deletes it.
+import { outline } from './chat-merge.js';
 
 /**
  * @typedef {{node: string, at: number}} Seam Another node went on at this place of the text.
@@ -12,8 +13,12 @@
  * @property {number} [restarts]
  * @property {string[]} [interrupted] what had been generated before each restart
  * @property {string} foot
+ * @property {boolean} [failed] whether the foot is an error; it is set when the response ends
+ * @property {string[]} [notes] what the node has reported about the request, such as a truncated prompt
+ * @property {number} [revision] counts the changes
  *
  * @typedef {object} Turn
+ * @property {string} [id]
  * @property {string} question
  * @property {string[]} pictures JPEG in base64
  * @property {Answer} answer
@@ -33,6 +38,7 @@
  * @property {Turn[]} turns
  * @property {Draft} draft
  * @property {number} saved when the version was stored from which this one derives, or 0
+ * @property {import('./chat-merge.js').Outline} [base] the outline of that version
  * @property {number} [revision] counts the changes
  * @property {string} [rescuedFrom] the page that was closed before it could store this version
  *
@@ -131,41 +137,57 @@ export const claimChats = owner => transact(async (entries, chats) => {
   }
 });
 
+/** Up to 0.9.0, chats had no draft. @type {(record: any) => Chat} */
+function chatOf(record) {
+  const chat = { draft: emptyDraft(), ...record };
+  return { ...chat, base: outline(chat) };
+}
+
 /** @type {(owner: string, id: string) => Promise<Chat | undefined>} */
 export const readChat = (owner, id) => transact(async (_, chats) => {
-  const chat = await result(chats.get(id));
-  return chat?.owner === owner ? { draft: emptyDraft(), ...chat } : undefined; // up to 0.9.0, chats had no draft
-});
-
-/** @type {(ids: string[]) => Promise<void>} */
-export const deleteChats = ids => transact(async (...stores) => {
-  for (const store of stores) for (const id of ids) store.delete(id);
+  const record = await result(chats.get(id));
+  return record?.owner === owner ? chatOf(record) : undefined;
 });
 
 /**
- * Stores a chat, or removes it if it has become blank. If another tab has changed the chat meanwhile, both versions stay, and this
- * one gets a new ID. Returns the revision that was stored.
- * @param {Chat} chat
+ * Only the ID of a deleted chat stays, so that a tab that has missed the deletion cannot store the chat again.
+ * @type {(ids: string[]) => Promise<void>}
  */
-export async function saveChat(chat) {
-  const { stamp, revision } = await transact(async (entries, chats) => {
+export const deleteChats = ids => transact(async (entries, chats) => {
+  for (const id of ids) {
+    entries.delete(id);
+    chats.put({ id, isDeleted: true });
+  }
+});
+
+/**
+ * Stores a chat, or removes it if it has become blank. Returns the revision that was stored, or that the chat has been deleted.
+ * @param {Chat} chat
+ * @param {(stored: Chat) => void} takeIn is called first if another tab has changed the chat meanwhile
+ * @returns {Promise<number | undefined | 'deleted'>}
+ */
+export async function saveChat(chat, takeIn) {
+  const saved = await transact(async (entries, chats) => {
     /** @type {Entry | undefined} */
     const stored = await result(entries.get(chat.id));
+    if (!stored && (await result(chats.get(chat.id)))?.isDeleted) return undefined;
 
     // A page that was closed may not have learned that its last save succeeded.
-    const isOurs = !stored || stored.saved === chat.saved || stored.writer === (chat.rescuedFrom ?? thisPage);
-    const stamp = { id: isOurs ? chat.id : newID(), saved: Math.max(Date.now(), (stored?.saved ?? 0) + 1), rescuedFrom: undefined };
+    const isOurs = !stored || stored.saved === chat.saved || chat.rescuedFrom && stored.writer === chat.rescuedFrom;
+    if (!isOurs) takeIn(chatOf(await result(chats.get(chat.id))));
 
+    const stamp = { saved: Math.max(Date.now(), (stored?.saved ?? 0) + 1), rescuedFrom: undefined };
     if (isBlank(chat)) {
-      chats.delete(stamp.id);
-      entries.delete(stamp.id);
+      chats.delete(chat.id);
+      entries.delete(chat.id);
     } else {
-      chats.put({ ...chat, ...stamp });
+      chats.put({ ...chat, ...stamp, base: undefined });
       entries.put(entryOf({ ...chat, ...stamp }));
     }
-    return { stamp, revision: chat.revision };
+    return { stamp: { ...stamp, base: outline(chat) }, revision: chat.revision };
   });
+  if (!saved) return 'deleted';
 
-  Object.assign(chat, stamp);
-  return revision;
+  Object.assign(chat, saved.stamp);
+  return saved.revision;
 }

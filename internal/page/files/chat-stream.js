@@ -4,6 +4,7 @@
 import { num, span } from './parts.js';
 import { now, me, call, connected, untilGone, self } from './feed.js';
 import { realmFor } from './reach.js';
+import { explainLimit, notesOf } from './chat-advice.js';
 import { newID } from './chat-store.js';
 import { whyNoTokenYet } from './chat-waiting.js';
 
@@ -99,6 +100,7 @@ export class Writing {
     const count = this.#counted === 1 ? '1 token, ' : `${num(this.#counted)} tokens, ${this.#rate()} tokens/s, `;
     const figures = `${this.#counted ? count : ''}first token after ${span(this.#first - this.#began)}`;
     const end = this.#cut ? '. The response reached its length limit.' : '';
+    this.answer.failed = problem !== '' && !this.#stop.signal.aborted;
     this.answer.foot = problem || `${this.model}: ${this.#tokens ? figures : 'empty response'}${end}`;
   }
 
@@ -171,7 +173,8 @@ export class Writing {
     if (response.ok) return response;
     const { status, headers } = response, { error } = await response.json().catch(() => ({}));
     const message = error?.message || error || `The node responded with status ${status}.`;
-    throw Object.assign(new Error(message), { status, retryAfter: 1000 * Number(headers.get('Retry-After')) });
+    const retryAfter = 1000 * Number(headers.get('Retry-After'));
+    throw Object.assign(new Error(status === 429 ? explainLimit(message, retryAfter) : message), { status, retryAfter });
   }
 
   /**
@@ -213,6 +216,7 @@ export class Writing {
     const response = await this.#post(at, { messages: continued ? [...this.messages, begun] : this.messages });
     if (!response.body) return false;
     const node = response.headers.get('X-Ollamamax-Node') || '';
+    answer.notes = notesOf(response.headers);
     if (continued) this.#seam(node || 'Another node', answer.text.length);
     else this.#startOver(node);
 
@@ -252,7 +256,10 @@ export class Writing {
   /** Marks where the cluster has let another machine continue. @param {Request[]} requests */
   #follow(requests) {
     const r = requests.find(r => r.id === this.#id);
-    if (r?.pieces && !r.resumes) this.answer.node ||= r.node; // an answer that has waited long has no header with its machine
+    if (r?.pieces && !r.resumes && !this.answer.node) {
+      this.answer.node = r.node; // an answer that has waited long has no header with its machine
+      this.changed();
+    }
     if (!r?.resumes || r.resumes <= this.#resumes) return;
     this.#resumes = r.resumes;
     this.#seam(r.node, this.#starts[this.#before + (r.resumed_after ?? Infinity)] ?? this.answer.text.length);

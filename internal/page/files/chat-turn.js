@@ -74,7 +74,8 @@ export function turnView(turn, actions) {
   const acts = h('div', { class: 'acts' }, versions(turn, actions.step), copyIt,
     iconButton('retry', 'Retry', { class: 'plain retry', onclick: actions.retry }));
   const interrupted = h('div', { class: 'interrupted' });
-  const el = h('div', { class: 'turn' }, questionView(turn, actions), by, interrupted, body, h('div', { class: 'below' }, acts, foot));
+  const notes = h('div', { class: 'notes' });
+  const el = h('div', { class: 'turn' }, questionView(turn, actions), by, notes, interrupted, body, h('div', { class: 'below' }, acts, foot));
   /** @type {ReturnType<typeof import('./markdown.js').markdown> | undefined} */
   let text;
   let drawn = '', ended = false;
@@ -95,13 +96,16 @@ export function turnView(turn, actions) {
     body.classList.toggle('on', !ended);
     body.setAttribute('aria-busy', String(!ended));
     morphKids(by, byline(answer));
+    morphKids(notes, (answer.notes ?? []).map(note => h('p', { role: 'note' }, sign('look'), note)));
     if (answer.restarts && !restarted.parentNode) interrupted.before(restarted);
     interrupted.append(...interruptedTexts(answer.interrupted?.slice(interrupted.childElementCount) ?? []));
     thoughts.hidden = !answer.thoughts;
     setText(summary, answer.text || ended ? 'Reasoning' : 'Thinking…');
     if (thoughts.open) setText(thought, answer.thoughts);
     drawText();
-    morphKids(foot, [...h('p', {}, warns && sign('look'), code(status ?? forReader(answer.foot))).childNodes]);
+    foot.classList.toggle('failed', Boolean(answer.failed));
+    foot.setAttribute('aria-live', answer.failed ? 'polite' : 'off');
+    morphKids(foot, [...h('p', {}, warns && sign('look'), answer.failed === true && sign('down'), code(status ?? forReader(answer.foot))).childNodes]);
     acts.hidden = !ended;
     copyIt.hidden = !answer.text;
   }

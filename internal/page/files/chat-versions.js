@@ -5,10 +5,7 @@
 
 /** Adds a version that begins with a new turn, and shows it. @type {(turns: Turn[], index: number, turn: Turn) => void} */
 export function addVersion(turns, index, turn) {
-  const addsNothing = (/** @type {Turn[]} */ [first, ...rest]) =>
-    rest.length === 0 && first.question === turn.question && first.edit === undefined && !hasOutput(first.answer);
-
-  const kept = versionsAt(turns, index).filter(version => !addsNothing(version));
+  const kept = versionsAt(turns, index).filter(version => !addsNothing(version, turn));
   showVersion(turns, index, [...kept, [turn]], kept.length);
 }
 
@@ -18,11 +15,15 @@ export function stepVersion(turns, index, by) {
   showVersion(turns, index, versionsAt(turns, index), shown + by);
 }
 
+/** Whether a version is only an attempt at a turn's question that has produced nothing. @type {(version: Turn[], turn: Turn) => boolean} */
+export const addsNothing = ([first, ...rest], turn) =>
+  rest.length === 0 && first.question === turn.question && first.edit === undefined && !hasOutput(first.answer);
+
 /** @type {(answer: import('./chat-store.js').Answer) => boolean} */
 const hasOutput = ({ text, thoughts, interrupted }) => Boolean(text || thoughts || interrupted);
 
 /** Returns all versions, the oldest first. @type {(turns: Turn[], index: number) => Turn[][]} */
-function versionsAt(turns, index) {
+export function versionsAt(turns, index) {
   const { earlier = [], later = [], ...first } = turns[index];
   return [...earlier, [first, ...turns.slice(index + 1)], ...later];
 }

@@ -6,16 +6,18 @@ import { icon, squareButton } from './icons.js';
 import { now, me } from './feed.js';
 import { session } from './sign-out.js';
 import { servingNodes, whyUnavailable } from './availability.js';
+import { allAttached, attaching } from './chat-attach.js';
 import { dialog, closeDialog } from './chat-dialogs.js';
-import { acceptDrops } from './chat-drop.js';
-import { Form, tellBlind } from './chat-form.js';
+import { acceptFiles } from './chat-drop.js';
+import { Form } from './chat-form.js';
 import { chatHistory } from './chat-history.js';
 import { catchUp, changed, createChat, findChat, keeper, whyUnsaved } from './chat-keeper.js';
 import { Log } from './chat-log.js';
-import { chatModels, forgetModels, offerOf } from './chat-models.js';
+import { chatModels, forgetModels, isBlind } from './chat-models.js';
 import { newTurn, respond, responses } from './chat-responses.js';
 import { scrollToEnd } from './chat-scroll.js';
 import { claimChats, isBlank, titleOf } from './chat-store.js';
+import { recall, rememberChoice, rememberOpen } from './chat-tab.js';
 import { setText } from './chat-turn.js';
 import { addVersion, stepVersion } from './chat-versions.js';
 
@@ -25,6 +27,8 @@ const maxQuestion = 200_000;
 const maxNamedNodes = 3;
 
 let open = createChat('');
+/** The chats whose draft is sent as soon as its pictures have been read. @type {Set<Chat>} */
+const waitingToSend = new Set();
 
 const earlier = chatHistory({ current: () => open, begin: newChat, open: reopen, deleting });
 const log = new Log(() => open, actionsFor);
@@ -38,18 +42,24 @@ const system = h('p', { class: 'system' });
 const talk = h('div', { class: 'talk' }, bar, hello, system, log.el, h('div', { class: 'dock' }, form.el), holders);
 const root = h('div', { class: 'chat', 'data-own': '1' }, talk, earlier.el, dialog); // the chat updates its own elements
 
-acceptDrops(root, files => form.addPictures(files));
+acceptFiles(root, files => form.addPictures(files));
 
 keeper.addEventListener('saved', () => {
   if (!open.owner) return; // the view has not been opened yet
-  remember();
   earlier.refresh();
   drawFrame();
 });
 keeper.addEventListener('elsewhere', () => {
   earlier.refresh();
-  followOtherTabs();
+  catchUp(open);
 });
+keeper.addEventListener('merged', event => {
+  if (/** @type {CustomEvent<Chat>} */ (event).detail !== open) return;
+  form.showDraft();
+  log.drawGrowth();
+  chatChanged();
+});
+keeper.addEventListener('deleted', event => deletedElsewhere(/** @type {CustomEvent<Chat>} */ (event).detail));
 
 session.addEventListener('out', () => { for (const writing of responses.values()) writing.stop(); });
 
@@ -90,7 +100,7 @@ function drawFrame() {
   setText(title, isEmpty ? 'New chat' : titleOf(open));
   morphKids(system, open.system ? [icon('sliders'), h('span', {}, 'System prompt: ' + open.system)] : []);
 
-  const warning = [unsavedWarning(), troubleNow()].filter(Boolean).join(' ');
+  const warning = [unsavedWarning(), troubleNow(), leftOut()].filter(Boolean).join(' ');
   form.draw(warning);
   morph(holders, h('p', { class: 'holders' }, isEmpty && !warning && whereItRuns(open.model)));
 }
@@ -116,25 +126,31 @@ function troubleNow() {
   return why && `${model} is unavailable, because ${why}.`;
 }
 
+/** Says what the model would not get of the open chat, or ''. */
+function leftOut() {
+  const hasPictures = open.turns.some(turn => turn.pictures.length > 0);
+  return hasPictures && isBlind(open.model) ? `${open.model} does not support images, so it gets only the text of this chat.` : '';
+}
+
 /** Leaves nothing of the previous user on the page, and opens the chat that this tab had. @param {string} owner */
 async function changeUser(owner) {
   for (const writing of responses.values()) writing.stop();
   closeDialog();
   forgetModels();
 
-  let last = '';
-  try { last = sessionStorage.openChat || ''; } catch { /* the browser may forbid storage */ }
-  const empty = createChat(owner);
+  const last = recall(owner);
+  const empty = createChat(owner, last.choice);
   show(empty);
 
   await claimChats(owner).catch(() => { /* the browser may forbid storage */ });
   earlier.refresh();
-  const kept = await findChat(owner, last);
+  const kept = await findChat(owner, last.id);
   if (kept && open === empty && isBlank(empty)) show(kept);
 }
 
 function newChat() {
   show(createChat(open.owner, open));
+  rememberChoice(open);
   form.input.focus();
 }
 
@@ -145,13 +161,13 @@ async function reopen(id) {
   const kept = await findChat(open.owner, id);
   if (kept?.owner !== open.owner) return tell('This chat no longer exists.');
   show(kept);
-  followOtherTabs();
+  catchUp(kept);
 }
 
 /** @param {Chat} next */
 function show(next) {
   open = next;
-  remember();
+  rememberOpen(open);
   earlier.refresh();
   form.showDraft();
   log.draw();
@@ -159,22 +175,24 @@ function show(next) {
   log.restorePosition();
 }
 
-/** Shows what another tab has added to the open chat. */
-async function followOtherTabs() {
-  const chat = open;
-  const isBusy = () => responses.has(chat) || dialog.open;
-  if (await catchUp(chat, isBusy) && chat === open) show(chat);
+/** Closes a chat that another tab has deleted. What was typed here since its last save moves to a new chat. @param {Chat} chat */
+function deletedElsewhere(chat) {
+  responses.get(chat)?.stop();
+  if (chat !== open) return;
+
+  const next = createChat(chat.owner, { model: chat.model });
+  if (chat.draft.text !== chat.base?.text) next.draft.text = chat.draft.text;
+  if (!isBlank(next)) changed(next);
+
+  closeDialog();
+  show(next);
+  tell('This chat was deleted in another tab.');
 }
 
 /** @param {string[]} ids */
 function deleting(ids) {
   for (const [chat, writing] of responses) if (ids.includes(chat.id)) writing.stop();
   if (ids.includes(open.id)) show(createChat(open.owner, { model: open.model }));
-}
-
-/** Notes which chat this tab has, because phones reload pages by themselves. */
-function remember() {
-  try { sessionStorage.openChat = open.id; } catch { /* the browser may forbid storage */ }
 }
 
 /** Returns what the buttons of a turn do. @type {(index: number) => import('./chat-turn.js').Actions} */
@@ -188,13 +206,29 @@ function actionsFor(index) {
 }
 
 function send() {
+  if (!isIdle()) return;
+  if (attaching.has(open)) return void sendWithPictures(open);
+
   const question = form.input.value.trim(), { pictures } = open.draft;
+  if (pictures.length > 0 && isBlind(open.model)) return tell(`${open.model} does not support images. Choose a vision model, or remove the images.`);
   if (!mayAsk(question, pictures)) return;
 
   open.turns.push(newTurn(question, pictures));
   open.draft = { ...open.draft, text: '', pictures: [] };
   form.showDraft();
   ask();
+}
+
+/** Sends a chat's draft once its pictures have been read. @param {Chat} chat */
+async function sendWithPictures(chat) {
+  if (waitingToSend.has(chat)) return;
+  waitingToSend.add(chat);
+  const isComplete = await allAttached(chat);
+  waitingToSend.delete(chat);
+
+  if (!isComplete) return;
+  if (chat === open) send();
+  else tell('Your message was not sent, because you left its chat. It is still there as a draft.');
 }
 
 /** Asks a question in a new version of a turn, with the model that is chosen now. @type {(index: number, question: string, isEdit?: boolean) => void} */
@@ -205,7 +239,7 @@ function askAgain(index, question, isEdit) {
   if (isEdit) turn.edit = undefined;
   addVersion(open.turns, index, newTurn(question, turn.pictures));
   ask();
-  form.go.focus({ preventScroll: true });
+  form.focusDraft();
 }
 
 /** @type {(index: number, by: number) => void} */
@@ -233,7 +267,7 @@ function mayAsk(question, pictures) {
   const isEmpty = question === '' && pictures.length === 0;
   if (isEmpty || !open.model) form.input.focus();
   else if (question.length > maxQuestion) tell(`A message can have at most ${num(maxQuestion)} characters.`);
-  else if (pictures.length > 0 && !offerOf(open.model).sees) tellBlind(open.model);
+  else if (question === '' && isBlind(open.model)) tell(`This question has only images, which ${open.model} does not support. Choose a vision model.`);
   else return true;
   return false;
 }

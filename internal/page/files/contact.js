@@ -11,6 +11,9 @@ const banner = /** @type {HTMLElement} */ (document.getElementById('contact'));
 const dialog = /** @type {HTMLDialogElement} */ (document.getElementById('ask'));
 const inDialog = h('p', { class: 'banner', role: 'alert' });
 
+// The banner stays at the top, so whatever else stays there needs its height.
+new ResizeObserver(() => document.body.style.setProperty('--banner', banner.offsetHeight + 'px')).observe(banner, { box: 'border-box' });
+
 /** Shows or removes the warning. Call it after drawing a view. */
 export function showContact() {
   const old = outdated(), lost = now.lost && !me.out;

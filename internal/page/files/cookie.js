@@ -13,6 +13,7 @@ export function pageSecret() {
 export function voidCookie() {
   try {
     localStorage.removeItem('half');
+    localStorage.removeItem('hadSession');
     localStorage.voidCookie = '1';
   } catch { /* the browser may forbid storage */ }
 }
@@ -20,6 +21,16 @@ export function voidCookie() {
 /** @returns {boolean} */
 export function hasVoidCookie() {
   try { return Boolean(localStorage.voidCookie); } catch { return false; }
+}
+
+/** Notes a sign-in, so that the page can tell an expired cookie from a first visit. */
+export function noteSession() {
+  try { localStorage.hadSession = '1'; } catch { /* the browser may forbid storage */ }
+}
+
+/** Reports whether this browser has signed in, and not signed out since. @returns {boolean} */
+export function hadSession() {
+  try { return Boolean(localStorage.hadSession); } catch { return false; }
 }
 
 /** Call it when the node has deleted or replaced the cookie. */

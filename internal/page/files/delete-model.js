@@ -3,7 +3,6 @@
 import { h, ask, size, sum, table, tag } from './parts.js';
 import { call, self } from './feed.js';
 import { isSingleNode, nodes } from './members.js';
-import { aliasesOf } from './aliases.js';
 import { where } from './engines.js';
 import { path, typed } from './model-parts.js';
 
@@ -74,7 +73,7 @@ async function deleteAsShown(m) {
 /** @type {(m: Model) => void} */
 export function deleteModel(m) {
   const rows = [...m.replicas, ...m.in_other_engines || []].map(row);
-  const aliases = aliasesOf(m.name);
+  const aliases = m.aliases ?? [];
   ask({
     title: `Delete ${tag(m.name)}?`,
     yes: 'Delete model',

@@ -8,8 +8,8 @@ import { now } from './feed.js';
  *   site?: {host: string, port: string}}} Engine
  * @typedef {{engine: Engine, slots: {busy: number, total: number}, same_as?: string, standby?: boolean}} EngineState
  * @typedef {{name: string, condition: string, engine?: Engine, other_engines?: EngineState[]}} Machine
- * @typedef {{node: string, engine?: string, condition: string, asleep?: boolean, loaded: boolean, size: number}} Replica
- * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], reranker?: boolean}} Model
+ * @typedef {{node: string, engine?: string, condition: string, asleep?: boolean, outage?: string, loaded: boolean, size: number}} Replica
+ * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], available?: boolean, reranker?: boolean}} Model
  */
 
 /** All engines of a machine. @type {(n: Machine) => Engine[]} */

@@ -1,6 +1,8 @@
 // Gets the UI's data over one WebSocket. If the node fails, the UI fails over to another one.
 import { allow, realmFor } from './reach.js';
-import { cookieIsGone, pageSecret } from './cookie.js';
+import { tell } from './parts.js';
+import { cookieIsGone, hadSession, noteSession, pageSecret } from './cookie.js';
+import { hintFor, sentence } from './refusals.js';
 import { rateMeter } from './rates.js';
 import { addressesOf, failoverURLs, isMember, urlsOf } from './failover.js';
 
@@ -15,13 +17,15 @@ const received = new Set(); // the topics that have arrived
 // hasData reports whether a view can be drawn. Before that, it would say that there are no models.
 export const hasData = () => received.has('nodes') && received.has('models');
 // me is the person who is signed in. The token is '' if nobody is; a page on the machine itself can still read.
-// out says that the page needs a key, and leaving that it has signed out and waits to be reloaded.
+// out says that the page needs a key, and whyOut what has happened. leaving says that it has signed out and waits to be reloaded.
 const nobody = { token: '', user: '', account: '', role: '' };
-export const me = { ...nobody, out: false, leaving: false };
+export const me = { ...nobody, out: false, whyOut: '', leaving: false };
 const ranks = ['viewer', 'user', 'operator', 'administrator'];
 export const may = role => ranks.indexOf(me.role) >= ranks.indexOf(role);
 // isGuest reports whether the person was invited only to use models. They get no advice that only an operator can follow.
 export const isGuest = () => me.role === 'user';
+// isViewer reports whether the person's key cannot use models.
+export const isViewer = () => me.role === 'viewer';
 
 // home is the URL of the API that serves this page. Behind a proxy it may have a path.
 export const home = new URL('..', import.meta.url).href.slice(0, -1);
@@ -72,7 +76,7 @@ export async function send(method, path, { body, at = base, token = me.token, pa
     response = await realmFor(at).fetch(at + path, { method, headers, body: JSON.stringify(body), signal: request.signal });
     text = await response.text();
   } catch {
-    throw notResponding();
+    throw Object.assign(notResponding(), { isUnanswered: true });
   } finally {
     clearInterval(watching);
   }
@@ -104,8 +108,8 @@ function resultOf(response, text) {
   }
 
   const reason = typeof e === 'string' ? e : e?.message || `The node responded with status ${response.status}.`;
-  const problem = new Error(e?.hint ? `${reason}: ${e.hint}` : reason);
-  throw Object.assign(problem, { status: response.status, code: e?.code, reason, lastReplicas: e?.last_replicas });
+  const problem = new Error(e?.hint ? `${reason}: ${hintFor(e)}` : reason);
+  throw Object.assign(problem, { status: response.status, code: e?.code, reason, hint: e?.hint, lastReplicas: e?.last_replicas });
 }
 
 // signIn uses a key, or the code with which `ollamamax ui` opened the page. Without either, it renews the session.
@@ -113,7 +117,14 @@ export async function signIn(key) {
   const refresh = '/api/v1/auth/refresh'; // try the cookie first: it lasts longer than a session, but only the page's own machine gets it
   const session = key ? await call('POST', '/api/v1/auth/login', {}, base, key) : await call('POST', refresh, {}, home, '', 5000).catch(() => call('POST', refresh, {}));
   if (key && base === home) cookieIsGone();
-  if (!me.leaving) Object.assign(me, { token: session.token, user: session.user, account: session.account, role: session.role, out: false });
+  if (me.leaving) return;
+  Object.assign(me, { token: session.token, user: session.user, account: session.account, role: session.role, out: false, whyOut: '' });
+  noteSession();
+}
+/** Says why the node has refused a session. It cannot tell if the browser has dropped an old cookie. @param {{reason: string, hint?: string}} refusal */
+function whySessionEnded({ reason, hint }) {
+  if (hint === 'sign in again') return 'Your session has ended. ' + sentence(reason);
+  return hadSession() ? 'Your session has ended, probably because it was not used for a long time.' : '';
 }
 /** A node that needs no API key treats an ended session as none, and refuses to renew it. @param {{status?: number}} problem */
 function forgetSession({ status }) {
@@ -122,13 +133,23 @@ function forgetSession({ status }) {
 // disconnect forgets the user, and ends the feed for good.
 export const disconnect = () => Object.assign(me, nobody, { out: true, leaving: true });
 
+const codeInAddress = () => location.hash.match(/^#(omx_once_\w+)/)?.[1];
+const codeRefused = 'This link has expired or was already used. Run `ollamamax ui` again, and open its link within a minute.';
+
 // watch signs in, connects, and calls callback after each change of the data.
 export async function watch(callback) {
   changed = callback;
-  const code = location.hash.match(/^#(omx_once_\w+)$/)?.[1];
+  addEventListener('hashchange', () => { if (codeInAddress()) location.reload(); }); // a link was pasted into this tab
+  const code = codeInAddress();
   if (code) history.replaceState(null, '', location.pathname + '#/');
+  const isCodeRefused = code && await signIn(code).then(() => false, problem => problem.status === 401);
   // A page on the machine itself can read without a session. Behind a proxy it may seem to be there, but then this request is refused.
-  try { await signIn(code); } catch (problem) { me.out = [401, 403].includes(problem.status); }
+  try { if (!me.token) await signIn(); } catch (problem) {
+    me.out = [401, 403].includes(problem.status);
+    if (me.out) me.whyOut = whySessionEnded(problem);
+  }
+  if (isCodeRefused && me.token) tell(codeRefused);
+  else if (isCodeRefused) Object.assign(me, { out: true, whyOut: codeRefused });
   setInterval(() => { if (me.token) signIn().catch(() => {}); }, 10 * 60 * 1000);
   if (me.out) changed(); else connect();
 }
@@ -157,7 +178,7 @@ async function connect() {
   const all = machines(), at = all[tries % all.length];
   try { await call('GET', '/api/v1/cluster/leader', undefined, at, me.token, 2000); } catch (problem) {
     if (![401, 403].includes(problem.status) || !me.user && at !== home) return again(); // the person who runs this machine has no rights on other machines
-    if (!me.token || renewed) { me.out = true; return changed(); }
+    if (!me.token || renewed) { Object.assign(me, { out: true, whyOut: whySessionEnded(problem) }); return changed(); }
     // The session may have expired while the computer slept. A restart of the node ends the session of the person who runs the machine; the page then reads without one.
     try { await signIn(); renewed = true; } catch (p) { if (p.status) { renewed = true; if (!me.user) me.token = me.role = ''; } }
     return again();

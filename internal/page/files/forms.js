@@ -1,7 +1,9 @@
 // @ts-check
 // Dialogs with fields.
 import { h, code, tell } from './parts.js';
+import { keepDraft } from './form-draft.js';
 import { reload } from './loaded.js';
+import { failedChange } from './refusals.js';
 
 /** @typedef {Record<string, string>} Values the fields of a form by name, trimmed; a box that is not ticked is missing */
 
@@ -39,24 +41,39 @@ export const button = (label, onclick, about) =>
  * @param {unknown[]} form.fields
  * @param {string | false} form.yes false if there is nothing to do
  * @param {string | ((values: Values) => string)} [form.same] the equivalent command, if there is one
+ * @param {(values: Values) => string | Promise<string>} [form.warn] returns a warning that the person must confirm, or ''
  * @param {(values: Values) => Promise<string | void>} form.run returns what to tell the person
  */
-export function fillIn({ title, text = [], fields, yes, same, run }) {
+export function fillIn({ title, text = [], fields, yes, same, warn, run }) {
   const box = /** @type {HTMLDialogElement} */ (document.getElementById('ask'));
   const problem = h('p', { class: 'problem', role: 'alert' }), submit = h('button', { class: 'main' }, yes);
   const values = () => Object.fromEntries([...new FormData(form)].map(([name, value]) => [name, String(value).trim()]));
   const command = h('code', {});
   const oninput = () => { command.textContent = typeof same === 'function' ? same(values()) : same ?? ''; };
+  let warning = '';
+  const showWarning = (/** @type {string} */ next) => {
+    warning = next;
+    problem.textContent = warning;
+    problem.classList.toggle('warning', warning !== '');
+    submit.textContent = warning ? `${yes} anyway` : yes;
+  };
+  const save = async (/** @type {string} */ confirmed) => {
+    const entered = values(), next = await warn?.(entered);
+    if (next && next !== confirmed) return form.isConnected ? showWarning(next) : tell('Nothing was saved. ' + next);
+
+    const said = await run(entered);
+    if (form.isConnected) box.close();
+    if (said) tell(said);
+  };
   const onsubmit = async (/** @type {Event} */ event) => {
     event.preventDefault();
     submit.disabled = true;
-    problem.replaceChildren();
+    const confirmed = warning;
+    showWarning('');
     try {
-      const said = await run(values());
-      if (form.isConnected) box.close();
-      if (said) tell(said);
+      await save(confirmed);
     } catch (error) {
-      const { message } = /** @type {Error} */ (error);
+      const message = failedChange(error);
       if (form.isConnected) problem.append(...code(message)); else tell(message);
     }
     submit.disabled = false;
@@ -66,6 +83,8 @@ export function fillIn({ title, text = [], fields, yes, same, run }) {
     same && h('p', { class: 'same' }, 'Equivalent command: ', command),
     h('div', { class: 'row end' }, button(yes ? 'Cancel' : 'Close', () => box.close()), yes && submit));
   oninput();
+  form.addEventListener('input', () => warning && showWarning(''));
+  keepDraft({ title, command: command.textContent, form });
   form.addEventListener('invalid', (/** @type {any} */ event) =>
     event.target.closest('details')?.setAttribute('open', ''), true);
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...text.filter(Boolean).map(t => h('p', {}, t)), form);

@@ -59,7 +59,7 @@ const all = [
     name: 'saved_tokens',
     drawing: () => [bar('without', 9, 16, 38), s('path', { class: 'way', 'stroke-dasharray': '2 3.5', d: 'M10 36h24' }), bar('with', 37, 32, 10)],
     labels: ['prompt tokens', 'prompt token was not processed again', 'prompt tokens were not processed again'],
-    tooltip: 'These tokens of shared system prompts came from a checkpoint. Ollama alone would have processed them again.',
+    tooltip: 'These tokens of shared system prompts and agents’ histories came from a checkpoint. Ollama alone would have processed them again.',
   },
   {
     name: 'failovers',

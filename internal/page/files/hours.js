@@ -74,10 +74,12 @@ function describe({ days, from, until }) {
   return `${when} ${from}–${until}${until < from ? ' the next day' : ''}`;
 }
 
+/** Returns the IDs of the periods that have these fields. @type {(names: string[]) => number[]} */
+const idsIn = names => names.filter(name => name.startsWith('from-')).map(name => Number(name.slice('from-'.length)));
+
 /** @type {(values: Values) => Period[]} */
 function periodsIn(values) {
-  const ids = Object.keys(values).filter(name => name.startsWith('from-')).map(name => name.slice('from-'.length));
-  return ids.map(id => ({
+  return idsIn(Object.keys(values)).map(id => ({
     days: week.filter(day => values[`day-${id}-${day}`]),
     from: clock(values['from-' + id]).replace('24:00', '00:00'),
     until: clock(values['until-' + id]).replace('00:00', '24:00'),
@@ -100,7 +102,7 @@ function periodFields({ days, from, until }, id, remove) {
 
 /** @type {(label: string, periods: Period[]) => HTMLElement} */
 function editor(label, periods) {
-  const list = h('div', {});
+  const list = h('div', { 'data-grows': '' });
   const changed = () => list.dispatchEvent(new Event('input', { bubbles: true }));
   let nextID = 0;
   const append = (/** @type {Period} */ period) => {
@@ -117,6 +119,13 @@ function editor(label, periods) {
     changed();
   });
   (periods.length > 0 ? periods : [evening]).forEach(append);
+
+  list.addEventListener('draft', (/** @type {CustomEvent<string[]>} */ event) => {
+    const ids = idsIn(event.detail);
+    while (nextID <= Math.max(...ids)) append(evening);
+    [...list.children].forEach((fields, id) => ids.includes(id) || fields.remove());
+    changed();
+  });
   return h('fieldset', { class: 'hours' }, h('legend', { class: 'hide' }, label), list, adder);
 }
 

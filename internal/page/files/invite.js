@@ -3,6 +3,7 @@
 import { h, command } from './parts.js';
 import { call, home, now } from './feed.js';
 import { bookmark } from './address.js';
+import { secretIn } from './pasted.js';
 import { programs } from './programs.js';
 import { session, switchUser } from './sign-out.js';
 
@@ -17,7 +18,7 @@ const letters = 'abcdefghijklmnopqrstuvwxyz234567';
  * @returns {Progress}
  */
 function begin() {
-  const invitation = location.hash.slice(1);
+  const invitation = secretIn(location.hash);
   try {
     const kept = JSON.parse(sessionStorage.invitation);
     if (kept.invitation === invitation) return kept;
@@ -80,7 +81,7 @@ function offer(progress) {
   };
   main.replaceChildren(
     h('div', {}, h('h1', {}, 'You are invited'),
-      h('p', { class: 'dim' }, 'You can chat with the AI models on this OllamaMax cluster, right in your browser. This invitation can be used once.')),
+      h('p', { class: 'dim' }, 'You get access to this OllamaMax cluster of AI models, right in your browser. This invitation can be used once.')),
     step('Get my API key', accept));
 }
 
@@ -106,6 +107,14 @@ async function welcome({ key, user, role }) {
         'Copy this key first, because it will not be shown again. It is your password, and the API key for other apps.'),
       bookmark(),
       h('details', { class: 'other-apps' }, h('summary', {}, 'Use other apps'), programs(key, role)));
+  }
+
+  if (role === 'viewer') {
+    return main.replaceChildren(
+      h('div', {}, title, h('p', { class: 'dim' }, 'As a viewer, you can see the state of the cluster, but not use its models.')),
+      keySection('Your API key', 'Save it now, because it will not be shown again. You need it to sign in on other devices.'),
+      step('Open OllamaMax', open),
+      bookmark());
   }
 
   main.replaceChildren(

@@ -4,7 +4,7 @@ import { Lexer, Tokenizer } from './lib/marked/marked.esm.js';
 
 /**
  * A token of marked, or one of the type math.
- * @typedef {{type: string, raw: string, text: string, tokens?: Token[], display?: boolean, href: string, lang?: string, depth: number,
+ * @typedef {{type: string, raw: string, text: string, tokens?: Token[], display?: boolean, href: string, title?: string, lang?: string, depth: number,
  *   ordered: boolean, start: number | '', items: Token[], checked: boolean, header: Cell[], rows: Cell[][]}} Token
  * @typedef {{tokens: Token[], align: string | null}} Cell
  */
@@ -49,9 +49,24 @@ function lineBreak(text) {
   return found ? { type: 'br', raw: found[0] } : undefined;
 }
 
+/** Escapes the bars of a table's row that would begin more cells than there are columns. @type {(row: string, columns: number) => string} */
+function withColumns(row, columns) {
+  const first = row.length - row.trimStart().length, last = row.trimEnd().length - 1;
+  let cells = 1;
+  return row.replace(/\\.|\|/g, (sign, at) => sign === '|' && at !== first && at !== last && ++cells > columns ? '\\|' : sign);
+}
+
 class WithoutHTML extends Tokenizer {
   /** @returns {undefined} */
   tag() { return undefined; }
+
+  /**
+   * "[1][2]" cites two sources. marked would read it as one link, and show only "1".
+   * @type {(text: string, links: any) => any}
+   */
+  reflink(text, links) {
+    return super.reflink(/^\[\d+\](?=\[\d+\])/.exec(text)?.[0] ?? text, links);
+  }
 
   /**
    * marked fills short rows with empty cells, so a few lines could make millions. A table with more cells than characters is text.
@@ -61,7 +76,15 @@ class WithoutHTML extends Tokenizer {
   table(text) {
     const found = this.rules.block.table.exec(text);
     const cells = found ? (found[2].match(/-+/g)?.length ?? 0) * found[0].split('\n').length : 0;
-    return cells > (found?.[0].length ?? 0) ? undefined : super.table(text);
+    if (!found || cells > found[0].length) return undefined;
+
+    // marked drops the cells that a row has too many. They become part of its last cell instead.
+    /** @type {string[]} */
+    const [header, rule, ...rows] = found[0].split('\n');
+    const columns = rule.match(/-+/g)?.length ?? 0;
+    const source = [header, rule, ...rows.map(row => withColumns(row, columns))].join('\n');
+    const table = super.table(source);
+    return table && { ...table, raw: text.slice(0, table.raw.length - (source.length - found[0].length)) };
   }
 
   /**

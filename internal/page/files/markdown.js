@@ -49,14 +49,22 @@ const marksOf = (text, c) => (text.match(marks) || []).map(m => c.mark(m.charCod
 /** @type {(text: string, c: Context) => Kid[]} */
 const run = (text, c) => text.split(/([\uFDD0-\uFDEF])/).flatMap((part, i) => i % 2 ? marksOf(part, c) : [part]);
 
-/** The named characters that models write. marked leaves them to the browser. @type {Record<string, string>} */
-const named = {
-  amp: '&', lt: '<', gt: '>', quot: '"', apos: "'", nbsp: '\u00A0', ensp: '\u2002', emsp: '\u2003', ndash: '–', mdash: '—', hellip: '…',
-  copy: '©', reg: '®', trade: '™', deg: '°', times: '×', euro: '€', larr: '←', rarr: '→', le: '≤', ge: '≥', ne: '≠',
-};
+/** @type {Map<string, string>} */
+const characters = new Map();
+
+/**
+ * Returns a named character, which marked leaves to the browser. Its parser gets only the name. In an attribute, it does not take the
+ * beginning of an unknown name for a known one.
+ * @param {string} name
+ */
+function character(name) {
+  const known = characters.get(name) ?? new DOMParser().parseFromString(`<html title="${name}">`, 'text/html').documentElement.title;
+  characters.set(name, known);
+  return known;
+}
 
 /** @type {(text: string) => string} */
-const decoded = text => text.replace(/&(\w{2,6});/g, (all, name) => Object.hasOwn(named, name) ? named[name] : all);
+const decoded = text => text.replace(/&[a-z][a-z\d]{1,31};/gi, character);
 
 /** @type {(tokens: Token[] | undefined, c: Context) => Kid[]} */
 const kids = (tokens = [], c) => tokens.flatMap(t => element(t, { ...c, depth: c.depth + 1 }));
@@ -65,18 +73,19 @@ const kids = (tokens = [], c) => tokens.flatMap(t => element(t, { ...c, depth: c
 function element(t, c) {
   if (c.depth > maxDepth) return run(t.raw, c);
   switch (t.type) {
-    case 'space': case 'def': return marksOf(t.raw, c);
+    case 'space': return marksOf(t.raw, c);
+    case 'def': return [h('p', { class: 'source' }, link(t, run(t.raw.trim(), c), c))];
     case 'text': return t.tokens ? kids(t.tokens, c) : run(decoded(t.text), c);
     case 'escape': return [t.text];
-    case 'paragraph': return [h('p', { dir: 'auto' }, kids(t.tokens, c))];
-    case 'heading': return t.text ? [h('h2', { class: 'level' + t.depth, dir: 'auto' }, kids(t.tokens, c))] : [];
+    case 'paragraph': return [h('p', {}, kids(t.tokens, c))];
+    case 'heading': return t.text ? [h('h2', { class: 'level' + t.depth }, kids(t.tokens, c))] : [];
     case 'strong': case 'em': case 'del': case 'blockquote': return [h(t.type, {}, kids(t.tokens, c))];
     case 'br': case 'hr': return [h(t.type, {})];
-    case 'codespan': return [h('code', {}, unmarked(t.text)), ...marksOf(t.text, c)];
-    case 'list': return [h(t.ordered ? 'ol' : 'ul', { start: t.ordered && t.start }, t.items.map(item => h('li', {}, kids(item.tokens, c))))];
+    case 'codespan': return [h('code', { dir: 'ltr' }, unmarked(t.text)), ...marksOf(t.text, c)];
+    case 'list': return [list(t, c)];
     case 'checkbox': return [h('span', { class: 'task', role: 'img', 'aria-label': t.checked ? 'Done' : 'Not done' }, t.checked && '✓')];
-    case 'link': return link(t.href, kids(t.tokens, c));
-    case 'image': return link(t.href, run(t.text ? `Picture: ${decoded(t.text)}` : 'Picture', c));
+    case 'link': return link(t, t.raw === `[${t.text}]` ? ['[', ...kids(t.tokens, c), ']'] : kids(t.tokens, c), c);
+    case 'image': return link(t, run(t.text ? `Picture: ${decoded(t.text)}` : 'Picture', c), c);
     case 'table': return [table(t, c)];
     case 'code': return [codeBlock(t, c), ...marksOf(t.raw, c)];
     case 'math': return [math(t, c), ...marksOf(t.raw, c)];
@@ -84,14 +93,26 @@ function element(t, c) {
   }
 }
 
+/** Each item has the number that the model wrote, and the list leaves room for the longest. @type {(t: Token, c: Context) => HTMLElement} */
+function list(t, c) {
+  const numbers = t.items.map(item => /^\s*(\d*)/.exec(item.raw)?.[1] ?? '');
+  const digits = numbers.reduce((most, number) => Math.max(most, number.length), 1);
+  return h(t.ordered ? 'ol' : 'ul', { css: { '--digits': digits } },
+    t.items.map((item, i) => h('li', { value: t.ordered && numbers[i] }, kids(item.tokens, c))));
+}
+
 /**
- * Only addresses of the web and of mail become links. An address without a scheme would lead to this cluster's own routes.
- * @type {(address: string, label: Kid[]) => Kid[]}
+ * Only addresses of the web and of mail become links, and others show as they were written. An address without a scheme would lead to
+ * this cluster's own routes.
+ * @type {(t: Token, label: Kid[], c: Context) => Kid[]}
  */
-function link(address, label) {
-  const href = unmarked(address).replaceAll('&amp;', '&');
-  if (!/^(https?:\/\/|mailto:)/i.test(href)) return label;
-  return [h('a', { href, title: href, rel: 'noreferrer', target: '_blank' }, label.length ? label : href)];
+function link(t, label, c) {
+  const href = unmarked(t.href).replaceAll('&amp;', '&');
+  if (!/^(https?:\/\/|mailto:)/i.test(href)) return run(t.raw.trim(), c);
+
+  const hasOwnTitle = t.title && t.type !== 'def' && t.raw.endsWith(')'); // a definition shows its title itself
+  const title = hasOwnTitle ? run(` (${t.title})`, c) : [];
+  return [h('a', { href, title: href, rel: 'noreferrer', target: '_blank' }, label.length ? label : href), ...title];
 }
 
 /** @type {(t: Token, c: Context) => HTMLElement} */
@@ -109,15 +130,15 @@ function codeBlock(t, c) {
   const whole = /\n\s*(```|~~~)[`~]*$/.test(t.raw.slice(-200).trimEnd());
   const pieces = whole && grammar ? c.later(`${grammar} ${text}`, () => highlight(text, grammar)) : undefined;
   const code = pieces?.map(([piece, kind]) => kind ? h('span', { class: 'is-' + kind }, piece) : piece) ?? text;
-  return h('div', { class: 'code' },
-    h('div', { class: 'row' }, h('span', {}, language), iconButton('copy', 'Copy code', { onclick: () => copy(text) })),
+  return h('div', { class: 'code', dir: 'ltr' },
+    h('div', { class: 'row' }, h('span', {}, unmarked(t.lang ?? '')), iconButton('copy', 'Copy code', { onclick: () => copy(text) })),
     h('pre', { tabindex: 0 }, h('code', {}, code)));
 }
 
 /** A formula that cannot be set shows as it was written. @type {(t: Token, c: Context) => HTMLElement} */
 function math(t, c) {
   const formula = c.later('math', loadMath)?.(unmarked(t.text), Boolean(t.display));
-  return h('span', { class: t.display ? 'math block' : 'math', tabindex: t.display && 0 }, formula ?? unmarked(t.raw));
+  return h('span', { class: t.display ? 'math block' : 'math', dir: 'ltr', tabindex: t.display && 0 }, formula ?? unmarked(t.raw));
 }
 
 /** A text that marked cannot read, such as thousands of quotes in each other, is one plain paragraph. @type {(text: string) => Token[]} */
@@ -175,7 +196,7 @@ export function markdown(mark) {
 
     const tokens = blocksOf(source.slice(settled.length)), first = count;
     tokens.forEach((token, i) => {
-      const block = blocks[first + i] ??= { el: el.insertBefore(h('div', {}), last), token };
+      const block = blocks[first + i] ??= { el: el.insertBefore(h('div', { dir: 'auto' }), last), token };
       const same = block.token !== token && block.token.raw === token.raw && block.token.type === token.type;
       block.token = token;
       if (ended || !same) draw(block);

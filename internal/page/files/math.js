@@ -12,6 +12,7 @@ const address = file => new URL('lib/temml/' + file, import.meta.url).href;
 
 const definesMacro = /\\([egx]?def|(future)?let|(new|renew|provide)command)(?![a-z])/;
 const oddEnvironment = /\\begin(?![a-z])(?!\s*\{(align(ed)?at\*?\}\s*\{\d\d?|(?!align(ed)?at)[a-zA-Z]+\*?)\})/;
+const comment = /(?<!\\)%/; // a model means a percentage, but TeX would drop the rest of the line
 const maxCells = 20_000;
 
 /**
@@ -26,7 +27,7 @@ function costly(tex) {
 
 /** Returns undefined if the text is no formula, or a costly one. @type {SetMath} */
 function setMath(tex, display) {
-  if (costly(tex)) return undefined;
+  if (costly(tex) || comment.test(tex)) return undefined;
   const box = h('span', {});
   const options = { displayMode: display, throwOnError: true, maxSize: [10, 100], wrap: display ? 'none' : 'tex' };
   try { Reflect.get(window, 'temml').render(tex, box, options); } catch { return undefined; }

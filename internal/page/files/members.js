@@ -20,9 +20,3 @@ export const isAway = n => n.condition !== 'alive' && (n.asleep || n.leaving || 
 
 /** With a single node, the views leave out quorum, replicas, lending and Wake-on-LAN. */
 export const isSingleNode = () => nodes().length === 1;
-
-/** Only the replica of an added engine says so itself. @type {(r: {node: string, engine?: string, down?: boolean}) => boolean} */
-export function hasEngineDown(r) {
-  const node = nodes().find((/** @type {{name: string}} */ n) => n.name === r.node);
-  return Boolean(r.down) || (!r.engine && node?.engine?.condition === 'down');
-}

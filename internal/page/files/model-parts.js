@@ -15,7 +15,13 @@ export const link = m => h('a', { href: '#/models/' + encodeURIComponent(m.name)
 /** @type {(m: Model) => number} */
 export const sizeOf = m => Math.max(0, ...holders(m).map(r => r.size));
 
-/** A model's name for a command. An engine may list any text. @type {(m: Model) => string} */
+/**
+ * Counts the models whose only replica has no failover, whatever the reason, and also while it is being copied.
+ * @type {(list: Model[]) => number}
+ */
+export const countSingles = list => list.filter(m => m.replicas.length === 1 && holders(m).every(r => r.node === m.replicas[0].node)).length;
+
+/** A model's name for a command. An engine may list any text. @type {(m: {name: string}) => string} */
 export const typed = m => /^\w[\w.:/-]*$/.test(m.name) ? tag(m.name) : 'MODEL';
 
 /**

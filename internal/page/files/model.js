@@ -8,7 +8,9 @@ import { holders, where } from './engines.js';
 import { loaded, lies, takes } from './hardware.js';
 import { memorySize } from './memory-units.js';
 import { running } from './overview.js';
-import { cell } from './views.js';
+import { cell } from './replica-state.js';
+import { hasOnlyFallback, isReachable, isUnavailable, outageBanner } from './availability.js';
+import { mayPlace, withoutQuorum } from './quorum.js';
 import { coming, sizeOf, typed } from './model-parts.js';
 import { button } from './forms.js';
 import { canDelete, deleteModel } from './delete-model.js';
@@ -19,18 +21,19 @@ import { shortage } from './shortage.js';
 import { addReplica, canAdd, editPreload, editReplicas, keptNotices, removeReplica, replicateOnce } from './replicas.js';
 
 /**
- * @typedef {import('./engines.js').Replica & {digest?: string, weights?: string, spread?: string, down?: boolean,
- *   shared_size?: number, added_by_user?: boolean}} Replica
+ * @typedef {import('./engines.js').Replica & {digest?: string, weights?: string, spread?: string,
+ *   shared_size?: number, added_by_user?: boolean, damaged?: boolean}} Replica
  * @typedef {{name: string, replicas: Replica[], in_other_engines?: Replica[], conflict?: boolean, only_copy?: boolean, last_used?: string,
- *   suggested_nodes?: string[], reranker?: boolean,
+ *   available?: boolean, aliases?: string[], suggested_nodes?: string[], reranker?: boolean,
  *   wanted: {digest?: string, replicas: number | 'all', preload?: boolean, nodes?: string[], also?: string[], version?: number} | null}} Model
- * @typedef {import('./hardware.js').Machine & {name: string, asleep?: boolean, unavailable?: string, manual_models?: boolean}} Machine
+ * @typedef {import('./hardware.js').Machine & {name: string, state?: string, asleep?: boolean, unavailable?: string, manual_models?: boolean,
+ *   engine?: {kind?: string, condition?: string, folder?: boolean, no_copies?: object}}} Machine
  * @typedef {{details?: Record<string, unknown>, model_info?: Record<string, unknown>, capabilities?: unknown, parameters?: unknown,
  *   system?: unknown, template?: unknown, license?: unknown}} Shown what an engine answers to /api/show
  */
 
 /** A first pull is cancelled instead. @type {(m: Model) => boolean} */
-export const offersDelete = m => may('operator') && canDelete(m) && (m.replicas.length > 0 || !pullOf(m));
+export const offersDelete = m => mayPlace() && canDelete(m) && (m.replicas.length > 0 || !pullOf(m));
 
 /** The names of the models that this page is loading. @type {Set<string>} */
 const loading = new Set();
@@ -79,11 +82,10 @@ const unload = (m, fixed) => ask({
 
 /** @type {(m: Model) => HTMLElement | false} */
 function loadOrUnload(m) {
-  const online = /** @type {Replica[]} */ (holders(m)).filter(r => !r.down && (r.condition !== 'dead' || r.asleep));
-  const inMemory = online.filter(r => r.loaded && !r.asleep);
+  const inMemory = holders(m).filter(r => isReachable(r) && r.loaded && !r.asleep);
   if (loading.has(m.name)) return button('Loading…', () => {});
   if (inMemory.some(canUnload)) return button('Unload…', () => unload(m, inMemory.filter(r => !canUnload(r))));
-  return inMemory.length === 0 && online.length > 0 && button('Load', () => load(m));
+  return inMemory.length === 0 && holders(m).some(r => !r.outage) && button('Load', () => load(m));
 }
 
 /** @type {(m: Model) => HTMLElement} */
@@ -92,7 +94,7 @@ const placementButton = m => isSingleNode() ? button('Preload…', () => editPre
 /** @type {(m: Model) => HTMLElement} */
 const actions = m => h('span', { class: 'row end' },
   may('user') && loadOrUnload(m),
-  may('operator') && m.replicas.length > 0 && placementButton(m),
+  mayPlace() && m.replicas.length > 0 && placementButton(m),
   offersDelete(m) && button('Delete…', () => deleteModel(m)));
 
 /** The details of the model that was shown last. @type {{name?: string, key?: string, shown?: Shown, problem?: string}} */
@@ -100,7 +102,7 @@ let last = {};
 
 /** Returns a model's details. It asks again if the model, or a machine with it, has changed. @type {(m: Model) => typeof last} */
 function detailsOf(m) {
-  const key = JSON.stringify([m.name, .../** @type {Replica[]} */ (holders(m)).map(r => [r.digest, r.condition, r.down])]);
+  const key = JSON.stringify([m.name, .../** @type {Replica[]} */ (holders(m)).map(r => [r.digest, r.condition, r.outage])]);
   if (key !== last.key) {
     /** @type {typeof last} */
     const asked = last = { name: m.name, key, shown: last.name === m.name ? last.shown : undefined };
@@ -129,7 +131,7 @@ const nodeHeader = (name, text) => h('th', { scope: 'row' }, h('a', { href: '#/n
 function replicaRow(m, r) {
   const n = /** @type {Machine[]} */ (nodes()).find(n => n.name === r.node), online = r.condition !== 'dead';
   const inMemory = n && online ? loaded(n, m.name, r.engine) : undefined, bytes = inMemory && (takes(inMemory) || r.size);
-  const removable = may('operator') && online && !r.engine && m.replicas.length > 1;
+  const removable = mayPlace() && online && !r.engine && m.replicas.length > 1;
   return h('tr', { 'data-key': where(r) }, nodeHeader(r.node, where(r)),
     h('td', {}, n && cell({ name: m.name, replicas: [r] }, n), originalMark(r), r.spread && h('small', {}, r.spread)),
     h('td', { class: 'opt' }, n && bytes ? memorySize(bytes) + lies(n, inMemory) : '–',
@@ -155,19 +157,25 @@ function replicaTable(m) {
 }
 
 /** @type {(m: Model) => HTMLElement | false | undefined} */
-const warning = m => m.only_copy && h('div', { class: 'banner only' }, sign('look'),
+const warning = m => m.only_copy && !isUnavailable(m) && !hasOnlyFallback(m) && h('div', { class: 'banner only' }, sign('look'),
   h('p', {}, h('b', {}, 'This model has only one replica.'), ` It is unavailable while ${m.replicas[0].node} is offline.`),
-  may('operator') && button(`Replicate ${size(sizeOf(m))}`, () => replicateOnce([m])));
+  mayPlace() && button(`Replicate ${size(sizeOf(m))}`, () => replicateOnce([m])));
+
+/** @type {(m: Model) => HTMLElement | false} */
+const fallbackNotice = m => hasOnlyFallback(m) && h('div', { class: 'banner outages', 'data-key': 'fallback' }, sign('look'),
+  h('p', {}, 'No node can serve ', h('b', {}, tag(m.name)), ' now, so a fallback provider gets its requests.'));
 
 /** The page of one model. @type {(m: Model) => unknown[]} */
 export function model(m) {
   const copies = holders(m), { shown, problem } = copies.length ? detailsOf(m) : { shown: undefined, problem: 'No node has this model yet.' };
   const texts = [['Default options', shown?.parameters], ['System prompt', shown?.system], ['Template', shown?.template], ['License', shown?.license]];
+  const whyNoDetails = problem && isUnavailable(m) ? 'More details are shown once the model is available.' : problem;
   const crumb = h('p', { class: 'crumb' }, h('a', { href: '#/models' }, 'All models'));
   return [
     h('div', { class: 'head' }, h('div', {}, crumb, h('h1', {}, tag(m.name)), pullProgress(m), copyProgress(m)), actions(m)), looking(),
-    facts(m, shown || {}), !shown && h('p', { class: 'dim' }, problem || 'Loading details…'), warning(m),
-    shortage([m]), keptNotices(m), replicaTable(m),
+    outageBanner([m]), fallbackNotice(m), facts(m, shown || {}),
+    !shown && h('p', { class: 'dim' }, whyNoDetails || 'Loading details…'), warning(m),
+    shortage([m]), keptNotices(m), replicaTable(m), withoutQuorum(),
     h('div', { class: 'texts', 'data-key': 'texts ' + m.name }, texts.filter(([, text]) => text).map(([name, text]) =>
       h('details', { 'data-key': name }, h('summary', {}, name), h('pre', {}, String(text))))),
   ];

@@ -6,9 +6,10 @@ import { now, isGuest, may, call, redraw } from './feed.js';
 import { dead, isAway, isSingleNode, nodes } from './members.js';
 import { looking } from './overview.js';
 import { holders, where } from './engines.js';
-import { cell, kinds, disk } from './views.js';
+import { disk } from './views.js';
+import { cell, kinds } from './replica-state.js';
 import { model, offersDelete } from './model.js';
-import { coming, path, link, sizeOf } from './model-parts.js';
+import { coming, countSingles, path, link, sizeOf } from './model-parts.js';
 import { addReplica, canAdd, editReplicas, replicateOnce } from './replicas.js';
 import { fitOf, fitSection } from './fit.js';
 import { checkForUpdates } from './update.js';
@@ -16,7 +17,10 @@ import { button } from './forms.js';
 import { deleteModel, freed } from './delete-model.js';
 import { copyProgress } from './copying.js';
 import { failedPulls, pullProgress } from './pulling.js';
-import { available, isUnavailable, shortage } from './shortage.js';
+import { available, shortage } from './shortage.js';
+import { isUnavailable, outageBanner } from './availability.js';
+import { notFound } from './not-found.js';
+import { mayPlace, withoutQuorum } from './quorum.js';
 import { forgetSuggestions, suggestions } from './suggestions.js';
 import { originalMark, originalsLegend } from './originals.js';
 import { aliasSection } from './aliases.js';
@@ -115,20 +119,24 @@ function pullForm(machines, suggests) {
 
 /** Warns of the models that only one machine has. @type {(list: Model[]) => HTMLElement | false} */
 function onlyCopies(list) {
-  const only = list.filter(m => m.only_copy), one = only.length === 1;
-  const title = one ? `Only ${only[0].replicas[0].node} has ${tag(only[0].name)}.` : `${only.length} models have only one replica.`;
+  const only = list.filter(m => m.only_copy), count = countSingles(list), one = count === 1;
+  if (only.length === 0) return false;
+
+  const title = one ? `Only ${only[0].replicas[0].node} has ${tag(only[0].name)}.` : `${count} models have only one replica.`;
   const risk = one ? 'The model is unavailable while that node is offline.' : 'Each is unavailable while its node is offline.';
   const cost = ` ${one ? 'A second replica takes' : 'Second replicas take'} disk space, but no download.`;
-  const label = `Replicate ${size(sum(only, sizeOf))}`;
-  return only.length > 0 && h('div', { class: 'banner only', 'data-key': 'only' }, sign('look'),
+  const bytes = size(sum(only, sizeOf));
+  const label = only.length < count ? `Replicate ${only.length} of them (${bytes})` : `Replicate ${bytes}`;
+  return h('div', { class: 'banner only', 'data-key': 'only' }, sign('look'),
     h('p', {}, h('b', {}, title), ' ', h('span', { class: 'long' }, risk, !isGuest() && cost)),
-    may('operator') && h('button', { type: 'button', onclick: () => replicateOnce(only) }, label));
+    mayPlace() && h('button', { type: 'button', onclick: () => replicateOnce(only) }, label));
 }
 
 /** @type {(n: Machine) => string | false} */
 function columnNote(n) {
   if (n.asleep) return 'asleep';
   if (dead(n)) return isAway(n) ? 'away' : 'unreachable';
+  if (n.state !== 'active') return 'drained';
   if (n.unavailable) return 'reserved';
   return disk(n) < Infinity && size(disk(n)) + ' free';
 }
@@ -154,7 +162,7 @@ function copies(m, all) {
   const few = has < wanted && (all.some(n => coming(m, n)) ? pie(0.5) : sign('look', 'fewer than desired'));
   const elsewhere = !m.replicas.length && !wanted && m.in_other_engines;
   const count = [h('b', {}, elsewhere ? '–' : has), wanted > 0 && ` of ${wanted}`];
-  const edit = may('operator') && m.replicas.length > 0
+  const edit = mayPlace() && m.replicas.length > 0
     && h('button', { type: 'button', class: 'plain count', title: 'Set replicas and preloading', onclick: () => editReplicas(m) }, count);
   const none = isUnavailable(m) && sign('look', 'no replica is available');
   return h('td', { class: 'num' }, none || few || m.only_copy && sign('look', 'only one replica'), ' ', edit || count);
@@ -194,13 +202,13 @@ function title(offersUpdates) {
   return h('div', { class: 'head models-head' },
     h('div', {}, h('h1', {}, 'Models'), !isGuest() && h('p', {}, hint)),
     offersUpdates && h('button', { type: 'button', class: 'opt', onclick: checkForUpdates }, 'Check for updates'),
-    may('operator') && iconButton('plus', 'Pull a model', { class: 'main narrow', 'data-key': 'opener', popovertarget: 'pull' }));
+    mayPlace() && iconButton('plus', 'Pull a model', { class: 'main narrow', 'data-key': 'opener', popovertarget: 'pull' }));
 }
 
 /** Explains the marks where they have no words: on a phone, and with many nodes. @type {(list: Model[], all: Machine[]) => HTMLElement} */
 function legend(list, all) {
-  const mayBeUnreachable = all.some(n => dead(n) || n.engine?.condition === 'down');
-  const shown = Object.entries(kinds).filter(([kind]) => kind !== 'bad' && (kind !== 'gone' || mayBeUnreachable));
+  const hasOutage = list.flatMap(holders).some(r => r.outage);
+  const shown = Object.entries(kinds).filter(([kind]) => kind !== 'bad' && (kind !== 'gone' || hasOutage));
   const offersAdd = all.length <= most && list.some(m => all.some(n => canAdd(m, n)));
   return h('p', { class: 'legend', 'aria-hidden': 'true', 'data-key': 'legend' },
     shown.map(([kind, word]) => h('span', { class: 'cell ' + kind }, h('i', {}), word)),
@@ -211,7 +219,7 @@ function legend(list, all) {
 export function models(name) {
   /** @type {Machine[]} */
   const all = nodes(), list = listed();
-  const one = list.find(m => m.name === name);
+  const one = list.find(m => tag(m.name.toLowerCase()) === tag(name.toLowerCase()));
   if (one) return model(one);
   const columns = [['Model'], ['Size', 'num opt'], ...all.length > most ? [['Nodes']] : all.map(column),
     ...isSingleNode() ? [] : [['Replicas', 'num']],
@@ -225,9 +233,9 @@ export function models(name) {
   matrix.dataset.key = 'matrix';
 
   return [
-    title(offersUpdates), looking(),
-    failedPulls(), shortage(list), onlyCopies(list),
-    may('operator') && [pullForm(all.length, suggests), checked && fitSection(checked), suggests && suggestions(onSuggestion)],
+    name && notFound('model', name), title(offersUpdates), looking(),
+    failedPulls(), outageBanner(list), shortage(list), onlyCopies(list), withoutQuorum(),
+    mayPlace() && [pullForm(all.length, suggests), checked && fitSection(checked), suggests && suggestions(onSuggestion)],
     list.length ? withLegend : h('p', { class: 'dim' }, 'There are no models yet.'),
     originalsLegend(list),
     offersUpdates && h('p', { class: 'phone', 'data-key': 'updates' }, button('Check for updates', checkForUpdates)),

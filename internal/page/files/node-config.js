@@ -10,7 +10,9 @@ import { fileOnly, inWords, isRelevant, known } from './settingwords.js';
  */
 
 // These settings are maps of names that a user has chosen, and no sections.
-const maps = ['node.labels', 'context.models', 'engine.env', 'schedule.weights', 'schedule.aliases', 'telemetry.traces.headers'];
+const maps = [
+  'node.labels', 'context.models', 'engine.env', 'schedule.weights', 'schedule.aliases', 'schedule.think', 'telemetry.traces.headers',
+];
 
 /** @param {Machine} machine */
 export const nodeConfig = machine => loaded(`/api/v1/nodes/${machine.id}/config`);

@@ -7,11 +7,15 @@ import { dead, nodes } from './members.js';
 import { lossesWith, lossNotice, offerReplacement } from './replace-node.js';
 import { Departure, begun, copiesOf, forget, hasDeparted, nodePath, takeOut, unfinished, verbs } from './departure.js';
 import { headingOf, showDeparture } from './departure-dialog.js';
+import { acceptsChanges, explainRecovery } from './quorum.js';
 
 /**
  * @typedef {import('./departure.js').Node & {unavailable?: string, engine?: {condition: string}}} Node
  * @typedef {import('./departure.js').Verb} Verb
  */
+
+const lostSecrets = 'If it was lost or stolen, rotate the API keys that you gave to programs on it, and replace the keys of its engines, '
+  + 'the secrets in its configuration file, and its Ollama’s key at ollama.com.';
 
 /** @type {(n: Node) => void} */
 export const drain = n => ask({
@@ -25,10 +29,12 @@ export const drain = n => ask({
 
 /** @type {(n: Node) => void} */
 export function remove(n) {
+  if (!acceptsChanges()) return explainRecovery();
+
   const losses = lossesWith(n.name);
   ask({
     title: `Remove ${n.name} from the cluster?`, danger: true, yes: 'Remove node', same: 'ollamamax remove ' + n.name,
-    text: ['It will need a new join token to rejoin.', !dead(n) && 'For maintenance, drain it instead.', ...losses.map(lossNotice)],
+    text: ['It will need a new join token to rejoin.', dead(n) ? lostSecrets : 'For maintenance, drain it instead.', ...losses.map(lossNotice)],
     run: () => depart(n, 'remove', () => {
       tell(`Removed ${n.name}.`);
       offerReplacement(n.name, losses);
@@ -50,6 +56,7 @@ async function depart(n, verb, onDeparted) {
         run: () => takeOut(n, verb, '?force=true').then(onDeparted),
       });
     }
+    if (problem.code === 'no_quorum' && verb === 'remove') return explainRecovery();
     if (problem.code !== 'last_copy') throw problem;
 
     // A node of release 0.10.0 does not list the models.

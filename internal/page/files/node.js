@@ -2,7 +2,7 @@
 // A node's page: what it does now, its memory, its models and requests, and its details.
 import { h, num, plural, size, tag } from './parts.js';
 import { may, now } from './feed.js';
-import { called, otherEngines } from './engines.js';
+import { called, holders, otherEngines } from './engines.js';
 import { describeGPU, gpuNames, lies, loaded, room } from './hardware.js';
 import { links } from './links.js';
 import { dead, isSingleNode, nodes } from './members.js';
@@ -10,7 +10,10 @@ import { memoryHead, poolBar, shownPools } from './memory-bars.js';
 import { memorySize } from './memory-units.js';
 import { settingsSection, showsLending } from './node-settings.js';
 import { answersOn, how, state, who } from './overview.js';
-import { acts, cell, disk, machines, reserveOrDrain } from './views.js';
+import { hasOnlyFallback, isUnavailable, outageBanner, servingNodes } from './availability.js';
+import { notFound } from './not-found.js';
+import { cell } from './replica-state.js';
+import { acts, disk, machines, reserveOrDrain } from './views.js';
 
 /**
  * @typedef {import('./engines.js').Model} Model
@@ -35,9 +38,10 @@ function follow(name) {
 /** @type {(name: string) => unknown} */
 export function nodePage(name) {
   const n = follow(name);
-  if (!n) return machines();
+  if (!n) return [notFound('node', name), machines()];
 
   const manages = may('administrator');
+  const held = /** @type {Model[]} */ (now.models).filter(m => holders(m).some(r => r.node === n.name));
   const remarks = [n.why, n.engine?.why, n.unavailable].filter(Boolean).join('. ');
   return [
     h('div', { class: 'head node-head' },
@@ -48,6 +52,7 @@ export function nodePage(name) {
       acts(n, true)),
     h('p', { class: 'advice remarks' }, remarks), // it stays when empty, so that a new remark moves no control
     reserveOrDrain([n]),
+    outageBanner(held),
     memory(n),
     h('div', { class: 'two', 'data-key': 'work' }, models(n), activeRequests(n)),
     otherEngines(n, now.models),
@@ -117,6 +122,15 @@ const counted = (title, columns, rows, none) => h('section', { 'data-key': title
     h('thead', { class: 'hide' }, h('tr', {}, columns.map(name => h('th', { scope: 'col' }, name)))),
     h('tbody', {}, rows)));
 
+/** Says whether other nodes serve a model that this one does not. @type {(m: Model) => HTMLElement} */
+function availability(m) {
+  if (hasOnlyFallback(m)) return h('small', {}, 'Available from a fallback provider');
+
+  const others = servingNodes(m.name);
+  const where = others.length > 2 ? `${others.length} other nodes` : others.join(' and ');
+  return h('small', {}, isUnavailable(m) ? 'Unavailable' : `Available on ${where}`);
+}
+
 /** The node's models, the largest first. @type {(n: Machine) => HTMLElement} */
 function models(n) {
   const replica = (/** @type {Model} */ m) => m.replicas.find(r => r.node === n.name);
@@ -125,7 +139,7 @@ function models(n) {
 
   const rows = here.map(m => h('tr', { 'data-key': m.name },
     h('th', { scope: 'row' }, h('a', { href: '#/models/' + encodeURIComponent(m.name) }, tag(m.name))),
-    h('td', {}, cell(m, n), lies(n, loaded(n, m.name))),
+    h('td', {}, cell(m, n), replica(m)?.outage ? availability(m) : lies(n, loaded(n, m.name))),
     h('td', { class: 'num' }, bytes(m) ? size(bytes(m)) : '–')));
   return counted('Models', ['Model', 'State', 'Size'], rows, 'This node has no models.');
 }

@@ -1,4 +1,5 @@
 // Building blocks. Styles are set through the CSSOM, because the page's policy forbids style attributes. Text is set as text, never as HTML.
+import { failedChange } from './refusals.js';
 
 function fill(el, props, kids) {
   for (const [k, v] of Object.entries(props || {})) {
@@ -8,8 +9,11 @@ function fill(el, props, kids) {
     else el.setAttribute(k, v === true ? '' : v);
   }
   for (const kid of kids.flat(Infinity)) if (kid !== undefined && kid !== null && kid !== false) el.append(kid);
+  if (el instanceof HTMLTableCellElement && hasLongWord(el)) el.classList.add('long-word');
   return el;
 }
+// hasLongWord reports whether an element has a word that may not fit into a table on a phone. CSS cannot let only such words break.
+const hasLongWord = node => node instanceof Text ? /[^\s-]{17}/.test(node.data) : [...node.childNodes].some(hasLongWord);
 export const h = (tag, props, ...kids) => fill(document.createElement(tag), props, kids);
 export const s = (tag, props, ...kids) => fill(document.createElementNS('http://www.w3.org/2000/svg', tag), props, kids);
 
@@ -127,7 +131,7 @@ export function tell(text) { const el = document.getElementById('say'); el.repla
 /** @param {{title: string, text?: unknown, yes: string, same?: string, run: () => unknown, danger?: boolean}} question */
 export function ask({ title, text = [], yes, same, run, danger }) {
   const box = document.getElementById('ask');
-  const go = async () => { box.close(); try { const said = await run(); if (said) tell(said); } catch (problem) { tell(problem.message); } };
+  const go = async () => { box.close(); try { const said = await run(); if (said) tell(said); } catch (problem) { tell(failedChange(problem)); } };
   box.replaceChildren(h('h2', { id: 'ask-title' }, title), ...[].concat(text).filter(Boolean).map(t => t instanceof Node ? t : h('p', {}, t)));
   if (same) box.append(h('p', { class: 'same' }, 'Equivalent command: ', h('code', {}, same)));
   box.append(h('div', { class: 'row end' }, h('button', { type: 'button', autofocus: danger, onclick: () => box.close() }, 'Cancel'),

@@ -5,19 +5,28 @@ import { byClusterName, clusterName, steadiestNode } from './address.js';
 import { call, home, me, now, signIn } from './feed.js';
 import { choice, field, fillIn, tick } from './forms.js';
 import { reload } from './loaded.js';
-import { changedRights, flags, isGuest, quoted, rightsFields, usual } from './rights.js';
+import { changedRights, checkRights, flags, isGuest, quoted, rightsFields, usual } from './rights.js';
 import { showOnce } from './secret.js';
 
 /**
  * @typedef {import('./rights.js').Key} Key
  * @typedef {import('./rights.js').Rights} Rights
  * @typedef {import('./forms.js').Values} Values
- * @typedef {{name: string, role: string, keys: number, invited: boolean}} Person
+ * @typedef {{name: string, role: string, keys: number, invited: boolean, expiredKey?: Key}} Person
  * @typedef {{user: string, other_keys?: number, restored?: string, inherited?: string}} Made
  */
 
 /** @type {(k: Key) => boolean} */
 export const expired = k => !!k.expires_at && new Date(k.expires_at) <= new Date();
+
+/** Adds the users whom the node does not list, because all their keys have expired. @type {(people: Person[], all: Key[]) => Person[]} */
+export function withExpired(people, all) {
+  const byName = new Map(people.map(p => [p.name, p]));
+  for (const k of all.toReversed()) { // the newest key stands for its user
+    if (expired(k) && !byName.has(k.user)) byName.set(k.user, { name: k.user, role: k.role, keys: 0, invited: false, expiredKey: k });
+  }
+  return byName.size === people.length ? people : [...byName.values()].sort((a, b) => a.name < b.name ? -1 : 1);
+}
 
 /** @type {(k: Key) => string} */
 export const noun = k => k.kind === 'invitation' ? 'invitation' : 'API key';
@@ -70,8 +79,8 @@ function addressField() {
 /** @type {(role: string) => Rights} */
 const invited = role => ({ ...usual, no_reserve: isGuest(role) });
 
-/** The box for the cloud shows the default of the chosen role, until the admin clicks it. @returns {HTMLElement} */
-function invitedRightsFields() {
+/** The box for the cloud shows the default of the chosen role, until the admin clicks it. @type {(role: string) => HTMLElement} */
+function invitedRightsFields(role) {
   let isChosen = false;
   const onchange = (/** @type {any} */ { target }) => {
     isChosen ||= target.name === 'cloud';
@@ -79,37 +88,62 @@ function invitedRightsFields() {
     target.form.elements.cloud.checked = !isGuest(target.value);
     target.form.dispatchEvent(new Event('input'));
   };
-  return h('div', { class: 'fields', onchange }, rightsFields(invited('user'), inheritField()));
+  return h('div', { class: 'fields', onchange }, rightsFields(invited(role), inheritField()));
 }
 
-/** @type {(name?: string) => void} */
-export const invite = name => fillIn({
-  title: 'Invite a user', yes: 'Invite',
-  same: values => `ollamamax invite ${newKeyArguments(invited(values.role), values)}`
-    + (values.address ? ' --address ' + values.address : ''),
-  text: [name ? 'Fields that you leave unchanged keep their values from the backup.'
-    : 'This creates a single-use link that gives the user an API key.'],
-  fields: [nameField('For example, alice.', name), choice('The API key expires', 'expires', lifetimes), addressField(), invitedRightsFields()],
-  run: async values => {
+/** @type {(values: Values, request: object) => Promise<void>} */
+async function sendInvitation(values, request) {
+  const made = await call('POST', '/api/v1/invitations', { address: values.address || publicAddress(), ...request });
+  const text = `Send this link to ${made.user}, or let them scan the QR code. It can be used once, until ${exact(new Date(made.expires_at))}.`;
+  showOnce({ title: `Invitation for ${made.user}`, text: [text, 'It will not be shown again.', ...notes(made)],
+    id: made.id, secret: made.link, qr: made.qr });
+}
+
+/** @type {(defaults: Rights, values: Values) => string} */
+const inviteCommand = (defaults, values) =>
+  `ollamamax invite ${newKeyArguments(defaults, values)}` + (values.address ? ' --address ' + values.address : '');
+
+/** Invites a new user, or one who was restored from a backup. @type {(restored?: Person) => void} */
+export function invite(restored) {
+  // The role of a restored user is always named, because the node would otherwise take the one from the backup.
+  const defaults = (/** @type {Values} */ values) => ({ ...invited(values.role), ...restored && { role: '' } });
+  fillIn({
+    title: 'Invite a user', yes: 'Invite',
+    same: values => inviteCommand(defaults(values), values),
+    text: [restored ? 'Fields that you leave unchanged keep their values from the backup.'
+      : 'This creates a single-use link that gives the user an API key.'],
+    fields: [nameField('For example, alice.', restored?.name), choice('The API key expires', 'expires', lifetimes), addressField(),
+      invitedRightsFields(restored?.role ?? 'user')],
+    warn: values => checkRights(usual, values),
     // An empty box is sent even where it is the default, because the page may have failed over to a node of 0.10.0.
-    const barred = !name && !values.cloud && { no_reserve: true };
-    const made = await call('POST', '/api/v1/invitations',
-      { address: values.address || publicAddress(), ...newKeyRequest(invited(values.role), values), ...barred });
-    const text = `Send this link to ${made.user}, or let them scan the QR code. It can be used once, until ${exact(new Date(made.expires_at))}.`;
-    showOnce({ title: `Invitation for ${made.user}`, text: [text, 'It will not be shown again.', ...notes(made)],
-      secret: made.link, qr: made.qr });
-  },
-});
+    run: values => sendInvitation(values, { ...newKeyRequest(defaults(values), values), ...!restored && !values.cloud && { no_reserve: true } }),
+  });
+}
+
+/** Invites the user of an expired key. Nothing is inherited, so the invitation has exactly what the form shows. @type {(old: Key) => void} */
+export function inviteAgain(old) {
+  const expiry = choice('The API key expires', 'expires', [['', 'Choose…'], ['never', 'Never'], ...lifetimes.slice(1)]);
+  expiry.querySelector('select')?.setAttribute('required', '');
+  fillIn({
+    title: `Invite ${old.user} again`, yes: 'Invite',
+    same: values => inviteCommand(invited(values.role), { ...values, user: old.user }),
+    text: [`This creates a single-use link that gives ${old.user} a new API key. The form starts with the permissions that have expired.`],
+    fields: [expiry, addressField(), rightsFields(old)],
+    warn: values => checkRights(old, values),
+    run: values => sendInvitation(values, { ...newKeyRequest(usual, { ...values, user: old.user }), no_reserve: !values.cloud }),
+  });
+}
 
 export const makeKey = () => fillIn({
   title: 'Create an API key', yes: 'Create', text: ['The key works on every node, and is shown only once.'],
   same: values => `ollamamax key create ${newKeyArguments(usual, values)}`,
   fields: [nameField('The user or app that gets the key, such as open-webui.'),
     rightsFields(usual, choice('Expires', 'expires', lifetimes), inheritField())],
+  warn: values => checkRights(usual, values),
   run: async values => {
     const made = await call('POST', '/api/v1/keys', newKeyRequest(usual, values));
     showOnce({ title: `API key for ${made.user}`,
-      text: ['Copy the key now. It is not stored and will not be shown again.', ...notes(made)], secret: made.key });
+      text: ['Copy the key now. It is not stored and will not be shown again.', ...notes(made)], id: made.id, secret: made.key });
   },
 });
 
@@ -120,6 +154,7 @@ export const makeKey = () => fillIn({
 const change = ({ title, text, path, same }, before) => fillIn({
   title, yes: 'Save', same: values => same + flags(changedRights(before, values)), fields: rightsFields(before),
   text: [text, before.user === me.user && 'This is your own account. If you lower your role, you cannot raise it again yourself.'],
+  warn: values => checkRights(before, values),
   run: async values => {
     const changed = changedRights(before, values);
     if (Object.keys(changed).length === 0) return 'Nothing was changed.';
@@ -151,7 +186,7 @@ function revoke({ title, text, yes, path, same, done }, left) {
   const manages = (/** @type {Key} */ k) =>
     k.role === 'administrator' && k.kind === 'key' && k.models.length === 0 && !expired(k);
   if (me.user && !left.some(manages)) return tell('The cluster would be left without an admin. Make another user an admin first.');
-  const run = async () => { await call('DELETE', path); reload(); return done; };
+  const run = async () => { await call('DELETE', path).finally(reload); return done; };
   ask({ title, text: [text, 'This cannot be undone.'], yes, same, run, danger: true });
 }
 
@@ -182,7 +217,7 @@ export const rotateKey = k => fillIn({
   run: async values => {
     const { key, old_expires_at: until, warning } = await call('POST', `/api/v1/keys/${k.id}/rotate`, { grace: values.grace });
     const old = until ? `The old key works until ${exact(new Date(until))}.` : 'The old key is revoked.';
-    showOnce({ title: `New API key for ${k.user}`, secret: key.key,
+    showOnce({ title: `New API key for ${k.user}`, id: key.id, secret: key.key,
       text: ['Copy the key now. It is not stored and will not be shown again.', warning || old] });
   },
 });

@@ -1,12 +1,13 @@
 // @ts-check
 // The dialogs that change a model's replicas, and the replicas that stay although the placement excludes them.
 import { h, sign, size, sum, plural, ask, tell, tag } from './parts.js';
-import { may, call, redraw } from './feed.js';
+import { call, redraw } from './feed.js';
 import { nodes, dead } from './members.js';
 import { button, choice, fillIn, tick } from './forms.js';
 import { coming, path, sizeOf, typed } from './model-parts.js';
 import { freed } from './delete-model.js';
-import { isUnavailable } from './shortage.js';
+import { isReachable } from './availability.js';
+import { mayPlace } from './quorum.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -42,12 +43,32 @@ function keptOf(m) {
 /** @type {(m: Model) => HTMLElement[]} */
 export const keptNotices = m => keptOf(m).map(k => h('div', { class: 'banner only kept', 'data-key': 'kept ' + k.node },
   sign('look'), h('p', {}, stays(k)),
-  k.removable && may('operator') && button('Remove it…', () => removeReplica(m, k.node))));
+  k.removable && mayPlace() && button('Remove it…', () => removeReplica(m, k.node))));
+
+/** Says what keeps a node from getting any replica now, or ''. @type {(n: Machine) => string} */
+export function whyCannotReceive(n) {
+  if (dead(n)) return 'it is offline';
+  if (n.state !== 'active') return 'it is drained';
+  if (n.unavailable) return 'it is reserved';
+  if (n.manual_models) return 'its owner manages its models manually';
+
+  // A node's own llama-server starts only when it has its first model.
+  const { kind, folder, condition, no_copies: noCopies } = n.engine ?? {};
+  if (noCopies || (kind !== 'ollama' && !folder)) return 'it has no engine that can receive models';
+  return condition === 'ready' || (folder && condition === 'starting') ? '' : 'its engine is not ready';
+}
 
 /** Whether this user can add a replica on a node now. @type {(m: Model, n: Machine) => boolean} */
 export function canAdd(m, n) {
-  const missing = m.replicas.length > 0 && !m.replicas.some(r => r.node === n.name) && !coming(m, n);
-  return may('operator') && missing && !isUnavailable(m) && !dead(n) && Boolean(n.engine);
+  const missing = !m.replicas.some(r => r.node === n.name) && !coming(m, n);
+  return mayPlace() && missing && m.replicas.some(isReachable) && !whyCannotReceive(n);
+}
+
+/** The node may have changed since the dialog was opened. @type {(m: Model, name: string, problem: Error) => never} */
+function explainRefusal(m, name, problem) {
+  const n = nodes().find(n => n.name === name);
+  const why = n && whyCannotReceive(n);
+  throw why ? new Error(`${name} cannot get a replica of ${tag(m.name)} now, because ${why}.`) : problem;
 }
 
 /** @type {(m: Model, n: Machine) => void} */
@@ -55,7 +76,7 @@ export const addReplica = (m, n) => ask({
   title: `Add a replica of ${tag(m.name)} on ${n.name}?`, yes: `Copy ${size(sizeOf(m))}`,
   same: `ollamamax place ${typed(m)} --also ${n.name}`,
   text: `The model is copied from another node, not pulled from the internet. It takes ${size(sizeOf(m))} of disk space on ${n.name}.`,
-  run: () => place(m, { also: [n.name] }, `Replicating ${tag(m.name)} to ${n.name}.`),
+  run: () => place(m, { also: [n.name] }, `Replicating ${tag(m.name)} to ${n.name}.`).catch(problem => explainRefusal(m, n.name, problem)),
 });
 
 /** @type {(list: Model[], node: string) => void} */

@@ -1,7 +1,9 @@
 // @ts-check
 // What a key allows: in words, and as the fields of a form.
 import { h } from './parts.js';
+import { now } from './feed.js';
 import { choice, count, field, tick } from './forms.js';
+import { allows } from './name-matching.js';
 
 /**
  * @typedef {{role: string, models: string[], limits: string[], priority?: string, no_reserve?: boolean}} Rights
@@ -106,6 +108,23 @@ export function changedRights(before, values) {
   const text = (/** @type {unknown} */ value) => [value].flat().sort().join();
   const changed = Object.entries(next).filter(([name, value]) => text(value) !== text(old[/** @type {keyof Rights} */ (name)]));
   return { ...Object.fromEntries(changed), ...changedLimits(before, values) };
+}
+
+/**
+ * Returns a warning if a form newly allows models that the cluster does not have, or ''. It throws for an admin who could manage nothing.
+ * @type {(before: Rights, values: import('./forms.js').Values) => string}
+ */
+export function checkRights(before, values) {
+  const changed = changedRights(before, values);
+  if (values.role === 'administrator' && values.models && (changed.role || changed.models)) {
+    throw new Error('An admin who is restricted to some models cannot manage users or settings. Clear “Allowed models”, or choose another role.');
+  }
+
+  const models = /** @type {{name: string}[]} */ (now.models);
+  const isKnown = (/** @type {string} */ pattern) => /[:-]cloud$/i.test(pattern) || models.some(m => allows(pattern, m.name));
+  const unknown = (changed.models ?? []).filter(pattern => !before.models.includes(pattern) && !isKnown(pattern));
+  if (unknown.length === 0) return '';
+  return `No model matches ${unknown.join(' or ')}. Check the name and its tag in the Models view, unless you will pull the model later.`;
 }
 
 /**

@@ -1,12 +1,12 @@
 // @ts-check
-// A new key or invitation. The page shows it until the person is done or leaves the view, and stores it nowhere.
+// A new key or invitation. The page shows it until the person is done or leaves the view, or it stops working, and stores it nowhere.
 import { h, command } from './parts.js';
 import { me, redraw } from './feed.js';
 import { button } from './forms.js';
 
-/** @typedef {{title: string, text: (string | false)[], secret: string, qr?: string[]}} Secret */
+/** @typedef {{title: string, text: (string | false)[], id?: string, secret: string, qr?: string[]}} Secret */
 
-/** @type {{section: HTMLElement, viewer: string} | undefined} */
+/** @type {{section: HTMLElement, viewer: string, id?: string, wasListed?: boolean} | undefined} */
 let made;
 let serial = 0;
 
@@ -28,19 +28,31 @@ const forget = () => { made = undefined; redraw(); };
 addEventListener('hashchange', forget);
 
 /** @param {Secret} secret */
-export function showOnce({ title, text, secret, qr }) {
+export function showOnce({ title, text, id, secret, qr }) {
   const done = () => { forget(); document.getElementById('main')?.focus({ preventScroll: true }); };
   const section = h('section', { class: 'made', tabindex: -1, 'data-own': '1', 'data-key': 'made' + ++serial },
     h('div', {}, h('h2', {}, title), h('p', {}, text.filter(Boolean).join(' ')),
       h('div', { class: 'row' }, command(secret, { said: 'Copied.' }), button('Done', done))),
     qr && qrCode(qr));
-  made = { section, viewer: me.user };
+  made = { section, viewer: me.user, id };
   redraw();
 }
 
-/** The section with the new secret, or a stand-in that makes the page keep it. @returns {HTMLElement | false} */
-export function newSecret() {
+/**
+ * The section with the new secret, or a stand-in that makes the page keep it.
+ * @param {{id: string}[]} valid the keys and invitations that work; the list may be older than the secret
+ * @returns {HTMLElement | false}
+ */
+export function newSecret(valid) {
   if (!made || made.viewer !== me.user) return false;
+
+  const { id, wasListed } = made;
+  made.wasListed = valid.some(key => key.id === id);
+  if (wasListed && !made.wasListed) {
+    made = undefined;
+    return false;
+  }
+
   const { section } = made;
   if (section.isConnected) return h('section', { 'data-key': section.dataset.key });
   setTimeout(() => section.focus());

@@ -1,12 +1,14 @@
 // @ts-check
 // Changes a cluster setting, and says what became of the change.
-import { h, ask, tag, tell } from './parts.js';
+import { h, ask, tell } from './parts.js';
 import { call } from './feed.js';
 import { isOn, plainText, secretURL } from './controls.js';
 import { field, fillIn } from './forms.js';
 import { loaded, reload } from './loaded.js';
+import { isSameModel } from './name-matching.js';
+import { failedChange, sentence } from './refusals.js';
 import { quoted } from './rights.js';
-import { inWords } from './settingwords.js';
+import { inWords, withLabels } from './settingwords.js';
 
 /**
  * @typedef {{name: string, description: string, default: string, entries?: boolean, per_node?: boolean}} Info
@@ -32,6 +34,42 @@ export function valuesOf({ name, node }) {
   return all.filter(v => v.node === node && `${v.name}.`.startsWith(name + '.'));
 }
 
+/** These maps have the names of models or nodes as keys, which have several spellings. See config.Shared.SameEntry. */
+const looseMaps = ['schedule.aliases', 'schedule.think', 'context.models', 'schedule.weights'];
+
+/**
+ * Asks the node for a setting's value, or for one entry of a map, because another admin may have changed it since the view was drawn.
+ * @type {(setting: {name: string, node?: string}, key?: string) => Promise<Value | undefined>}
+ */
+export async function storedValue({ name, node }, key) {
+  /** @type {Config} */
+  const { values } = await call('GET', path).catch(problem => { throw new Error(problem.message); }); // nothing was changed yet
+  if (key === undefined) return values.find(v => v.node === node && v.name === name);
+
+  const isSameKey = (/** @type {string} */ other) => looseMaps.includes(name) ? isSameModel(other, key) : other === key;
+  return values.find(v => v.node === node && v.name.startsWith(name + '.') && isSameKey(v.name.slice(name.length + 1)));
+}
+
+/**
+ * Returns a warning if a dialog would overwrite a value that it has not shown, or ''.
+ * @type {(target: Target, texts: {shown?: string, stored?: string, next: string}) => string}
+ */
+function overwriteWarning({ name }, { shown, stored, next }) {
+  if (stored === undefined || stored === shown || stored === next) return '';
+  return `This was changed to ${inWords(name, stored)} while the dialog was open. Saving replaces that value.`;
+}
+
+/** Sends a change. A refused value is explained without the node's hint, which names a command. @type {(change: Value) => Promise<Config>} */
+export const changeSetting = change => call('PATCH', path, change).catch(problem => {
+  throw [400, 404].includes(problem.status) ? new Error(sentence(withLabels(problem.reason))) : problem;
+});
+
+/** Throws if a control's fields cannot be saved. @type {(control: import('./controls.js').Control, form: import('./forms.js').Values) => void} */
+function check(control, form) {
+  const mistake = control.mistake?.(form);
+  if (mistake) throw new Error(mistake);
+}
+
 /** The name of an entry in a map. @type {(target: Target, value: Value) => string} */
 export const keyOf = (target, value) => value.name.slice(target.name.length + 1);
 
@@ -48,8 +86,7 @@ const explain = ({ name, description, help, node }) => [
 
 /** Makes a change, and returns what to tell the user. @type {(target: Target, change: Value) => Promise<string>} */
 async function send(target, change) {
-  /** @type {Config} */
-  const config = await call('PATCH', path, change);
+  const config = await changeSetting(change);
   reload();
   clusterConfig().value = config; // a dialog that is opened right away must not start from the old value
   const absent = config.missing.filter(name => !change.node || name === change.node);
@@ -79,9 +116,9 @@ export function edit(target) {
   fillIn({
     title: node ? `${label}: ${node}` : label, text: explain(target), fields: [fields], yes: 'Save',
     same: form => commandFor(change(control === secretURL ? 'URL' : control.read(form))),
+    warn: async form => overwriteWarning(target, { shown: old?.value, stored: (await storedValue(target))?.value, next: control.read(form) }),
     async run(form) {
-      const mistake = control.mistake?.(form);
-      if (mistake) throw new Error(mistake);
+      check(control, form);
       const value = control.read(form);
       if (value || old) return send(target, change(value));
     },
@@ -101,9 +138,18 @@ export function editEntry(target, old) {
     text: explain(target), yes: old ? 'Save' : 'Add',
     fields: [old ? fields : h('div', { class: 'pairs quantity' }, keyField, fields)],
     same: form => commandFor(change(form)),
+    async warn(form) {
+      const stored = old && await storedValue(target, keyOf(target, old));
+      return overwriteWarning(target, { shown: current?.value, stored: stored?.value, next: control.read(form) });
+    },
     async run(form) {
-      const taken = !old && valuesOf(target).some(value => tag(keyOf(target, value)) === tag(form.key));
-      if (taken) throw new Error(`The ${entry.noun} ${form.key} already exists. Edit it, or choose another name.`);
+      check(control, form);
+
+      // An entry with the same value may be from an attempt whose response was lost.
+      const taken = !old && await storedValue(target, form.key);
+      if (taken && taken.value !== control.read(form)) {
+        throw new Error(`The ${entry.noun} ${keyOf(target, taken)} already exists. Edit it, or choose another name.`);
+      }
       return send(target, change(form));
     },
   });
@@ -130,7 +176,7 @@ export async function flip(target) {
   switching.add(name);
   const on = !isOn(old?.value ?? target.default);
   const change = on === isOn(target.default) ? { name, node, unset: true } : { name, node, value: String(on) };
-  tell(await send(target, change).catch(problem => problem.message));
+  tell(await send(target, change).catch(failedChange));
   switching.delete(name);
 }
 

@@ -9,7 +9,7 @@ import { gaps, loaded } from './loaded.js';
 import { configurationFile, nodeConfig } from './node-config.js';
 import { enginesAndReserves } from './reserves.js';
 import { clusterConfig } from './setting-dialogs.js';
-import { chooseTheme, theme } from './theme.js';
+import { themeChoice } from './theme-choice.js';
 
 /**
  * @typedef {import('./node-config.js').Machine} Machine
@@ -18,13 +18,7 @@ import { chooseTheme, theme } from './theme.js';
 
 await styles('settings.css'); // the view also uses access.css, which app.js loads
 
-const themes = [['', 'System'], ['light', 'Light'], ['dark', 'Dark']];
-
-const colours = () => h('section', { class: 'set', 'data-key': 'colours' }, h('h2', {}, 'Theme'),
-  h('fieldset', { class: 'themes' }, h('legend', { class: 'hide' }, 'Theme'),
-    themes.map(([value, text]) => h('label', { class: 'tick' },
-      h('input', { type: 'radio', name: 'theme', checked: value === theme(), onchange: () => chooseTheme(value) }),
-      text))));
+const colours = () => themeChoice('set');
 
 /**
  * @param {string} name the machine in the address; '' is the one that serves the page

@@ -1,6 +1,6 @@
 // @ts-check
 // The label, the control and the explanation of each setting.
-import { duration, gpuThreshold, limits, number, oneOf, onOff, plainText, secretURL, size, zeroMeans } from './controls.js';
+import { contextWindow, duration, gpuThreshold, limits, number, oneOf, onOff, plainText, secretURL, size, zeroMeans } from './controls.js';
 import { hours } from './hours.js';
 import { isSingleNode } from './members.js';
 
@@ -13,8 +13,11 @@ import { isSingleNode } from './members.js';
  * @property {{noun: string, key: string, value: string}} [entry] for a map: what an entry is called, and the labels of its fields
  */
 
-const contextWindow = number('tokens', {}, 1024);
 const replicas = oneOf({ 1: '1', 2: '2', 3: '3', 4: '4', 5: '5', all: 'one on every node' });
+
+/** An alias's defaults for thinking. @type {Record<string, string>} */
+export const thinkOptions = { off: 'off', on: 'on', low: 'low', medium: 'medium', high: 'high' };
+export const thinkControl = oneOf(thinkOptions);
 
 /** The cluster settings that most people care about. @type {Record<string, Setting>} */
 export const common = {
@@ -35,7 +38,11 @@ export const common = {
     label: 'Model aliases', control: plainText, entry: { noun: 'alias', key: 'Alias', value: 'Models' },
     help: 'An alias is another name for a model. If you list several models, separated by commas, the first available one is used.',
   },
-  'schedule.background_work': { label: 'Speed probes and background loads', control: onOff },
+  'schedule.think': {
+    label: 'Thinking per alias', control: thinkControl, entry: { noun: 'default', key: 'Alias', value: 'Thinking' },
+    help: 'This default applies to a request for the alias if the client sends no value of its own, and the model can think.',
+  },
+  'schedule.background_work': { label: 'Speed probes and other background work', control: onOff },
   'access.limits.person': {
     label: 'Rate limits and quotas per user', control: limits,
     help: 'These limits apply to each user, across all of that user’s API keys.',
@@ -155,6 +162,9 @@ const forSeveralNodes = [
 
 /** Whether a setting is shown even if nobody has set it. @type {(path: string) => boolean} */
 export const isRelevant = path => !isSingleNode() || !forSeveralNodes.includes(path);
+
+/** Replaces the names of settings in a node's text with their labels. @type {(text: string) => string} */
+export const withLabels = text => text.replace(/\w+(\.\w+)+/g, name => known[name] ? `“${known[name].label}”` : name);
 
 /**
  * Describes a value: the text of a cluster setting, or a part of a node's configuration.

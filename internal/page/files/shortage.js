@@ -2,9 +2,10 @@
 // The warning that models have too few replicas because nodes are offline.
 import { h, sign, tag } from './parts.js';
 import { may } from './feed.js';
-import { dead, hasEngineDown, isAway, nodes } from './members.js';
-import { holders } from './engines.js';
+import { isAway, nodes } from './members.js';
 import { link } from './model-parts.js';
+import { acceptsChanges } from './quorum.js';
+import { whyCannotReceive } from './replicas.js';
 
 /**
  * @typedef {import('./model.js').Model} Model
@@ -18,12 +19,6 @@ const isLost = r => r.condition === 'dead' && !nodes().some(n => n.name === r.no
 
 /** @type {(m: Model) => number} */
 export const available = m => m.replicas.filter(r => !isLost(r)).length;
-
-/** A sleeping node is woken for a request, so its replica counts. @type {(r: Replica) => boolean} */
-const isLive = r => r.condition === 'dead' ? Boolean(r.asleep) : !hasEngineDown(r);
-
-/** @type {(m: Model) => boolean} */
-export const isUnavailable = m => m.replicas.length > 0 && !holders(m).some(isLive);
 
 /** A model that should be on every node lacks nothing while two nodes have it. @type {(m: Model) => boolean} */
 function isShort(m) {
@@ -40,15 +35,14 @@ const remaining = m => [link(m), ` (${available(m) || 'none'} left)`];
 /** Whether an online node without the model is allowed to get it. @type {(m: Model) => boolean} */
 function hasSpareNode(m) {
   const allowed = m.wanted?.nodes || [];
-  const canReceive = (/** @type {import('./model.js').Machine} */ n) => !dead(n) && Boolean(n.engine) && !n.manual_models;
-  const spare = nodes().filter(n => canReceive(n) && !m.replicas.some(r => r.node === n.name));
+  const spare = nodes().filter(n => !whyCannotReceive(n) && !m.replicas.some(r => r.node === n.name));
   return m.wanted?.replicas !== 'all' && spare.some(n => allowed.length === 0 || allowed.includes(n.name));
 }
 
 /** @type {(short: Model[], offline: string[]) => unknown} */
 function remedy(short, offline) {
   const isRepairable = short.some(m => m.wanted && available(m) > 0 && hasSpareNode(m));
-  if (!isRepairable) return false;
+  if (!isRepairable || !acceptsChanges()) return false;
   const links = offline.map(name => h('a', { href: '#/nodes/' + encodeURIComponent(name) }, 'remove ' + name));
   return [
     ' The cluster waits for an offline node before it recreates replicas on other nodes.',

@@ -1,7 +1,7 @@
 // @ts-check
 // The button that updates all models.
-import { ask, size, sum, tag, tell } from './parts.js';
-import { call } from './feed.js';
+import { h, ask, plural, size, sum, tag, tell } from './parts.js';
+import { call, self } from './feed.js';
 
 /**
  * @typedef {{node: string, digest: string, needs_confirmation?: boolean, created?: boolean, why?: string}} OutdatedReplica
@@ -17,8 +17,19 @@ const names = list => list.map(m => tag(m.model)).join(', ');
 /** @type {(list: Update[], state: string) => Update[]} */
 const inState = (list, state) => list.filter(m => m.state === state);
 
-/** Says which models were skipped or have failed, and why. @type {(list: Update[]) => string[]} */
-const leftOut = list => list.filter(m => m.why).map(m => `${tag(m.model)} was left out: ${m.why}.`);
+/** Groups the models that were skipped or have failed by the reason. @type {(list: Update[]) => Update[][]} */
+const byReason = list => [...new Set(list.map(m => m.why))].filter(Boolean).map(why => list.filter(m => m.why === why));
+
+/** Says which models were left out, and why. @type {(list: Update[]) => string[]} */
+const leftOut = list => byReason(list).map(group =>
+  `${names(group)} ${group.length === 1 ? 'was left out' : 'were left out, each for this reason'}: ${group[0].why}.`);
+
+/** The errors are folded away, because they may name every model. @type {(failed: Update[]) => unknown[]} */
+const failures = failed => [
+  `Check that ${self().name} can reach the registry, and try again.`,
+  h('details', { class: 'reasons' }, h('summary', {}, 'Details'),
+    byReason(failed).map(group => h('p', {}, h('b', {}, names(group)), `: ${group[0].why}.`))),
+];
 
 /** Says which replicas are not updated now, and why. @type {(list: Update[]) => string[]} */
 const delayed = list => list.flatMap(m => m.outdated.filter(r => r.why).map(r => `${tag(m.model)} on ${r.node} is not updated now: ${r.why}.`));
@@ -45,12 +56,13 @@ export async function checkForUpdates() {
 
 /** @type {(all: Update[]) => void} */
 function offer(all) {
-  const outdated = inState(all, 'outdated');
-  if (outdated.length === 0) {
-    const failed = inState(all, 'failed');
-    tell(failed.length > 0 ? leftOut(failed).join(' ') : ['No model has a newer version.', ...leftOut(all.filter(m => m.why === whyCreated))].join(' '));
-    return;
+  const outdated = inState(all, 'outdated'), failed = inState(all, 'failed');
+  const notChecked = `Could not check ${plural(failed.length, 'model')} for updates`;
+  if (outdated.length === 0 && failed.length > 0) {
+    return ask({ title: notChecked, text: failures(failed), yes: 'Check again', run: checkForUpdates });
   }
+  if (outdated.length === 0) return tell(['No model has a newer version.', ...leftOut(all.filter(m => m.why === whyCreated))].join(' '));
+
   const confirmed = outdated.flatMap(m =>
     m.outdated.filter(r => r.needs_confirmation).map(r => ({ model: m.model, node: r.node, digest: r.digest })));
   const own = confirmed.map(c => `${tag(c.model)} on ${c.node}`).join(', ');
@@ -61,7 +73,8 @@ function offer(all) {
       `This downloads ${size(bytes)} once for all nodes. The old versions serve until the new ones are ready.`,
       own && `It also replaces these originals: ${own}. Any change made to them by hand is lost.`,
       ...delayed(outdated),
-      ...leftOut(all),
+      ...leftOut(inState(all, 'skipped')),
+      ...failed.length > 0 ? [notChecked + '.', ...failures(failed)] : [],
     ],
     run: async () => {
       const request = { models: outdated.map(m => m.model), confirmed };

@@ -4,10 +4,12 @@ import { h, plural, sign, when } from './parts.js';
 import { isGuest, may, now, self } from './feed.js';
 import { availableModels, clause, hasUnexpectedOutage, unavailableModels } from './availability.js';
 import { holders } from './engines.js';
-import { failoverButton } from './failover-offer.js';
+import { copiesUnderWay, failoverButton } from './failover-offer.js';
 import { problemsFound } from './findings.js';
 import { cacheAdvice } from './kv-cache.js';
 import { dead, isAway, isSingleNode, nodes } from './members.js';
+import { countSingles } from './model-parts.js';
+import { acceptsChanges, recoveryAdvice } from './quorum.js';
 import { kind, silent, steps, troubles } from './problems.js';
 import { spillSentence, spillsOn } from './spills.js';
 
@@ -47,9 +49,10 @@ export const headline = (kind, title, detail, alarm) => h('div', { class: `verdi
 export function verdict() {
   const warning = notAMember() ?? cutOff() ?? failedNodes() ?? activeFault() ?? silentNodes() ?? noQuorum() ?? needsAttention();
   const availability = [nodes().some(isAway) && availableModels(), unavailableModels()];
-  if (warning) return [warning, availability];
+  const copies = copiesUnderWay();
+  if (warning) return [warning, availability, copies];
 
-  return [nodesAway() ?? noModels() ?? healthy(), availability, singleReplicas(), cacheAdvice(nodes())];
+  return [nodesAway() ?? noModels() ?? healthy(), availability, singleReplicas(Boolean(copies)), copies, cacheAdvice(nodes())];
 }
 
 /** @returns {Verdict} */
@@ -74,6 +77,8 @@ function cutOff() {
     advice('It still serves its own models. ',
       !status().quorum && 'Without a quorum, you cannot add nodes or make other configuration changes. ',
       !isGuest() && 'Check its network cable or Wi-Fi, and whether the other machines have power.'),
+    // A laptop that has left its network must not take over a cluster that is healthy.
+    !acceptsChanges() && !node.portable && recoveryAdvice(),
   ];
 }
 
@@ -92,7 +97,8 @@ function failedNodes() {
     headline('down', title, [link(first), ' stopped responding', wasSeen && [' ', when(first.last_seen)], ending], true),
     advice(!hasUnexpectedOutage() && 'Its requests fail over to other nodes that have the same models. ',
       !isGuest() && remedy,
-      may('administrator') && ['If it is gone for good, ', link(first, 'remove it'), '.']),
+      may('administrator') && acceptsChanges() && ['If it is gone for good, ', link(first, 'remove it'), '.']),
+    !acceptsChanges() && recoveryAdvice(),
   ];
 }
 
@@ -142,15 +148,14 @@ function nodesAway() {
   const away = nodes().filter(isAway);
   if (away.length === 0) return;
 
-  const title = availableModels() ? 'The cluster is healthy.' : 'No model is available now.';
+  const title = models().every(m => m.available === false) ? 'No model is available now.' : 'The cluster is healthy.';
   const who = clause(away.map(n => n.name), away.every(n => n.asleep) ? 'asleep' : 'away');
   const wakeable = away.filter(n => n.asleep && !n.no_wake);
-  const acceptsChanges = status().quorum || wakeable.some(n => n.role === 'voter');
 
   return [
     headline('rest', title, who + '.'),
     wakeable.length > 0 && advice('A sleeping node is woken when a request needs it.'),
-    !acceptsChanges && advice('Configuration changes must wait until enough nodes are back for a quorum.'),
+    !acceptsChanges() && advice('Configuration changes must wait until enough nodes are back for a quorum.'),
   ];
 }
 
@@ -173,9 +178,9 @@ function healthy() {
   return [headline('fine', 'The cluster is healthy.', `${plural(nodes().length, 'node')}, ${plural(models().length, 'model')}.`)];
 }
 
-/** @returns {HTMLElement | false} */
-function singleReplicas() {
-  const count = models().filter(m => m.only_copy).length;
+/** It is silent if each single replica is intended, or has nowhere to go. @type {(isCopying: boolean) => HTMLElement | false} */
+function singleReplicas(isCopying) {
+  const count = isCopying || models().some(m => m.only_copy) ? countSingles(models()) : 0;
   const subject = count === 1 ? 'One model has' : `${count} models have`;
   return count > 0 && h('div', { class: 'advice row', 'data-key': 'single replicas' },
     h('p', {}, `${subject} only one replica. `, h('a', { href: '#/models' }, 'See Models'), '.'),

@@ -1,24 +1,25 @@
-// The view Nodes, and the marks that show a model on a machine.
+// The view Nodes.
 import { h, size, head, table } from './parts.js';
 import { now, may } from './feed.js';
 import { state, answersOn, looking } from './overview.js';
 import { nodes, dead, isSingleNode } from './members.js';
 import { joinCommand } from './join.js';
 import { links } from './links.js';
-import { holders } from './engines.js';
+import { outageBanner } from './availability.js';
+import { acceptsChanges } from './quorum.js';
 import { drain, remove, undrain } from './node-service.js';
-import { coming } from './model-parts.js';
 import { reserve } from './node-reserve.js';
 import { hardwareCells, versionCell, address, whoAcceptsClients } from './node-list.js';
 
 // acts returns the buttons of a node. A node that is online is removed from its settings instead.
 export function acts(n, isOwnPage) {
   const isServing = n.state === 'active' && !n.reserved_until;
+  const onlyEndsReservation = n.state === 'active' && !isServing; // that needs no quorum
   const resume = n.state === 'active' ? 'End reservation' : 'Undrain';
   return h('span', { class: 'row end' },
     !dead(n) && may('operator') && [
       isServing && n.engine && h('button', { type: 'button', class: isOwnPage && 'main', 'data-key': 'reserve', onclick: () => reserve(n) }, 'Reserve…'),
-      h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? drain(n) : undrain(n) }, isServing ? 'Drain' : resume),
+      (acceptsChanges() || onlyEndsReservation) && h('button', { type: 'button', 'data-key': 'drain', onclick: () => isServing ? drain(n) : undrain(n) }, isServing ? 'Drain' : resume),
     ],
     dead(n) && may('administrator') && !isSingleNode() && h('button', { type: 'button', onclick: () => remove(n) }, 'Remove…'),
     isOwnPage && may('administrator') && h('a', { class: 'button', href: `#/nodes/${encodeURIComponent(n.name)}/logs` }, 'Logs'));
@@ -46,21 +47,9 @@ export function machines() {
       versionCell(n),
       h('td', { class: 'num acts' }, acts(n))))),
     reserveOrDrain(nodes()),
+    outageBanner(),
     links(),
     may('administrator') && h('section', { class: 'join', 'data-key': 'join' }, h('h2', {}, near.length ? 'Discovered on your network' : 'Add a node'),
       near.length > 0 && h('p', { class: 'near' }, h('b', {}, near.map(p => p.name || 'an unnamed node').join(', ')), near.length > 1 ? ' run OllamaMax but are' : ' runs OllamaMax but is', ' not in this cluster.'), joinCommand()),
   ];
-}
-
-// Models use the same marks as the shelf: solid for answering, tinted for loaded, an outline for on disk, partly full for being copied.
-export const kinds = { busy: 'Generating', mem: 'Loaded', disk: 'On disk', gone: 'Unreachable', bad: 'Corrupted' };
-export function cell(m, n) {
-  const r = holders(m).find(r => r.node === n.name), t = coming(m, n);
-  if (t && !r) { const share = t.size ? t.have / t.size : 0; return h('span', { class: 'cell part' }, h('i', {}, h('i', { css: { width: share * 100 + '%' } })), h('span', { class: 'num' }, `${Math.round(share * 100)} %`)); }
-  if (!r) return h('span', { class: 'cell none' }, h('i', {}), h('span', { class: 'hide' }, 'not on this node'));
-  // Tokens may come before the node lists the model as loaded.
-  const isGenerating = replica => answersOn(n.name, m.name).some(request => replica.loaded || request.pieces > 0);
-  const v = n.asleep ? 'disk' : dead(n) || r.down ? 'gone' : r.damaged ? 'bad' : isGenerating(r) ? 'busy' : r.loaded ? 'mem' : 'disk';
-  const word = v === 'bad' && r.added_by_user ? 'Files changed' : kinds[v]; // its owner may have edited an original
-  return h('span', { class: 'cell ' + v }, h('i', {}), word, r.engine && ` in ${r.engine}`);
 }

@@ -1,6 +1,10 @@
 package placement
 
-import "github.com/ollamamax/ollamamax/internal/cluster"
+import (
+	"cmp"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
 
 const defaultContext = 4096 // tokens
 
@@ -67,9 +71,7 @@ func targetOf(a Action) target { return target{a.Node, cluster.CanonicalModel(a.
 func stepOf(a Action) step     { return step{targetOf(a), a.Kind, a.Digest} }
 
 func newPlanner(cfg Config, in Input) *planner {
-	if cfg.Context == 0 {
-		cfg.Context = defaultContext
-	}
+	cfg.Context = cmp.Or(cfg.Context, defaultContext)
 	p := &planner{
 		cfg:      cfg,
 		in:       in,

@@ -1,6 +1,7 @@
 package availability
 
 import (
+	"cmp"
 	"fmt"
 	"regexp"
 	"slices"
@@ -91,9 +92,7 @@ func parseHours(text string) (h hours, err error) {
 
 // parseDays reads a list of days and ranges of days. An empty text means every day.
 func parseDays(text string) (days [7]bool, err error) {
-	if text == "" {
-		text = "sun-sat"
-	}
+	text = cmp.Or(text, "sun-sat")
 
 	for part := range strings.FieldsSeq(daySeparator.ReplaceAllString(text, " ")) {
 		firstName, lastName, isRange := strings.Cut(part, "-")

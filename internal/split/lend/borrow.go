@@ -2,6 +2,7 @@ package lend
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -12,7 +13,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
-	"github.com/ollamamax/ollamamax/internal/netx/socket"
 )
 
 // Loan is memory of another node that this node uses. Release must be called.
@@ -70,9 +70,7 @@ func Borrow(ctx context.Context, mesh Mesh, lender cluster.NodeID, group string,
 		err = errors.New("it assigned different layers to its devices than were requested")
 	}
 	// An error of the stream itself says most, such as a refusal because this node is not a member.
-	if cause := replies.Err(); cause != nil {
-		err = cause
-	}
+	err = cmp.Or(replies.Err(), err)
 	stoppedInTime := stop()
 	if !stoppedInTime {
 		return nil, fmt.Errorf("it is not responding: %w", context.Cause(ctx))
@@ -176,19 +174,11 @@ func disconnected(cause error) error {
 
 // renew tells the lender that this node is alive.
 func (l *Loan) renew(control net.Conn) {
-	ticker := time.NewTicker(renewEvery)
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-l.ctx.Done():
-			return
-		case <-ticker.C:
-			if _, err := control.Write([]byte{'\n'}); err != nil {
-				l.end(disconnected(err))
-			}
+	periodic.Every(l.ctx, renewEvery, func() {
+		if _, err := control.Write([]byte{'\n'}); err != nil {
+			l.end(disconnected(err))
 		}
-	}
+	})
 }
 
 // accept forwards the connections of this machine to the lender's server, until the end of the loan closes the listener.
@@ -206,7 +196,7 @@ func (l *Loan) accept(mesh Mesh, lender cluster.NodeID, group string, local net.
 				conn.Close()
 				return
 			}
-			tunnel(l.ctx, stream, stream, countingConn{Conn: socket.Direct(conn), traffic: &l.traffic})
+			tunnel(l.ctx, stream, stream, countingConn{Conn: conn, traffic: &l.traffic})
 		})
 	}
 }

@@ -247,13 +247,11 @@ func (l *Lender) watch(ctx context.Context) {
 			}
 		}
 
-		select {
-		case <-ctx.Done():
+		if !ticker.Wait(ctx) {
 			return
-		case <-ticker.C:
-			l.checkLoans()
-			l.updateRoom(ctx)
 		}
+		l.checkLoans()
+		l.updateRoom(ctx)
 	}
 }
 

@@ -1,6 +1,7 @@
 package planner
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -89,9 +90,7 @@ func (p *Planner) bestPlan(ctx context.Context, place *cluster.Place, digest str
 		}
 
 		plan, err := p.planOn(ctx, replica.Node.ID, place.Model)
-		if firstErr == nil {
-			firstErr = err
-		}
+		firstErr = cmp.Or(firstErr, err)
 		if err == nil && isBetter(plan, best) {
 			best = plan
 			head = replica.Node.ID

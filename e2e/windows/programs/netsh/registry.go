@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"strings"
@@ -12,7 +13,7 @@ import (
 
 const rulesKey = `SYSTEM\CurrentControlSet\Services\SharedAccess\Parameters\FirewallPolicy\FirewallRules`
 
-// saveInRegistry replaces the rules in the registry.
+// saveInRegistry replaces the rules in the registry. With the argument id, which netsh lacks, a test imitates a rule of Windows' own.
 func saveInRegistry(rules []rule) error {
 	if err := registry.DeleteKey(registry.LOCAL_MACHINE, rulesKey); err != nil && !errors.Is(err, registry.ErrNotExist) {
 		return err
@@ -24,7 +25,7 @@ func saveInRegistry(rules []rule) error {
 	defer key.Close()
 
 	for i, r := range rules {
-		if err := key.SetStringValue(fmt.Sprintf("{%d}", i), r.registryText()); err != nil {
+		if err := key.SetStringValue(cmp.Or(r["id"], fmt.Sprintf("{%d}", i)), r.registryText()); err != nil {
 			return err
 		}
 	}

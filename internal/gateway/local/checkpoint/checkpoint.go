@@ -8,6 +8,8 @@
 // So the prefix always reaches to the latest branch from any known prompt, and where prompts may be unknown, it must risk little.
 // README.md derives the rules from llama.cpp's.
 //
+// It also decides whether an agent's history should be processed ahead of a follow-up; see followup.go.
+//
 // The package has no clock, lock or I/O, and keeps hashes, never text. Start reading at Tracker.Arrive.
 package checkpoint
 
@@ -49,6 +51,7 @@ type Situation struct {
 	CanSend  bool // a prefix would neither wait, nor load the model, nor disturb a restored cache
 	Overlaps bool // the runner is working on another request
 	Slots    int  // of the runner; 0 if that is unknown
+	Shape    Shape
 }
 
 // Sent is a prompt that the runner has got.
@@ -58,6 +61,8 @@ type Sent struct {
 	bytes       int
 	responses   int
 	isRaw       bool
+	hasFollowUp bool
+	taskBytes   int
 	checkpoints []*checkpoint // those that it is believed to have, in ascending order
 
 	sharedBytes int  // before its branch
@@ -66,11 +71,14 @@ type Sent struct {
 
 	reuses *checkpoint // the last one from an earlier prefix, or nil
 	placed *checkpoint // the one from its own prefix, or nil
+	// unaided is the one that llama.cpp is expected to make at its branch without a prefix, or nil.
+	unaided *checkpoint
 
 	reusedBytes int // before reuses
 
 	// These are only for savings.go, and in tokens.
 	family        *family
+	length        int    // 0 if that is unknown
 	end           int    // with the response; 0 if that is unknown
 	prefix        Counts // zero without one
 	savedByPrefix int
@@ -81,9 +89,11 @@ type checkpoint struct {
 	block  int  // the number of blocks before it
 	isLost bool // a response has shown that the runner no longer has it
 
-	// These are known only if it comes from a prefix that the engine has counted.
-	tokens int // the length of that prefix
+	// These are known only if it lies at a branch, and the engine has counted the tokens before it.
+	tokens int
 	alone  alone
+
+	history history
 }
 
 // Started records that the runner is a new process, whose caches are empty.
@@ -110,6 +120,7 @@ func (t *Tracker) Arrive(p *Prompt, now Situation) (*Sent, *Place) {
 	b := t.branchOf(p)
 	sent := &Sent{
 		owner: p.Owner, hashes: p.hashes, bytes: p.bytes, responses: p.responses, isRaw: p.IsRaw,
+		hasFollowUp: p.hasFollowUp, taskBytes: p.taskBytes(),
 		family: b.family, checkpoints: b.checkpoints, sharedBytes: b.bytes, depth: b.depth,
 	}
 	sent.isInReach = b.isUseful && b.depth < t.reach
@@ -128,6 +139,11 @@ func (t *Tracker) Arrive(p *Prompt, now Situation) (*Sent, *Place) {
 	t.isSpread = t.isSpread || mayGetOtherSlot
 
 	isServed := b.bytes-servedBytes < leastGain
+	if !isServed && t.makesCheckpointItself(p, b, now.Shape) {
+		sent.unaided = sent.add(b.shared)
+		isServed = true
+	}
+
 	isWanted := t.wants(p, b) && !isServed
 	keepsSlot := now.Slots <= 1 || !t.isSpread
 	isPossible := now.CanSend && !now.Overlaps && keepsSlot
@@ -161,6 +177,22 @@ func (t *Tracker) wants(p *Prompt, b branch) bool {
 	isNeeded := b.isUseful && b.depth >= t.reach
 	wouldLast := b.isCached || t.wasCached
 	return isNeeded && wouldLast && !t.misses[p.Owner].stopPrefixes()
+}
+
+// makesCheckpointItself reports whether a sliding window can go back to the branch, and the rest of the prompt is a single batch.
+// llama.cpp then puts a checkpoint at the branch anyway. A prefix would add a second one, which each later prompt from there inherits,
+// and which takes the room of whole conversations in the RAM cache.
+func (t *Tracker) makesCheckpointItself(p *Prompt, b branch, shape Shape) bool {
+	if !shape.Slides || !b.isUseful {
+		return false
+	}
+	last := t.prompts[len(t.prompts)-1]
+	if last.checkpoints == nil || last.length == 0 || sharedBlocks(last.hashes, p.hashes) < b.shared {
+		return false
+	}
+
+	tokens := func(bytes int) int { return int(int64(bytes) * int64(last.length) / int64(last.bytes)) }
+	return max(last.end, tokens(p.bytes))-tokens(b.bytes) < slices.Min(shape.batches())
 }
 
 // takeRisk reports whether a prefix may be sent although the runner might have more of the prompt than is known. It would then process

@@ -54,8 +54,16 @@ func (t *Tracker) Finished(s *Sent, response Counts, shape Shape) (saved int, ha
 	}
 
 	sharedTokens := int(int64(response.Prompt) * int64(s.sharedBytes) / int64(max(s.bytes, 1)))
-	if s.isInReach && response.Cached < sharedTokens-reachSlack {
+	hasFoundBranch := response.Cached >= sharedTokens-reachSlack
+	if s.isInReach && !hasFoundBranch {
 		t.reach = 0
+	}
+
+	// Ollama alone would have this checkpoint too, so it saves nothing.
+	if c := s.unaided; c != nil {
+		c.tokens = response.Cached
+		c.alone.cached = response.Cached
+		c.isLost = !hasFoundBranch || response.Prompt == 0
 	}
 	return t.savings.addResponse(s, response, shape), hasMissed
 }

@@ -1,6 +1,7 @@
 package checkpoint
 
 import (
+	"cmp"
 	"encoding/binary"
 	"hash/crc32"
 	"sort"
@@ -25,6 +26,9 @@ type Prompt struct {
 	texts     int
 	responses int
 	bytes     int
+
+	hasFollowUp bool // a user's message follows a response
+	taskBegins  int  // the size of all before the first response to the user's last message; 0 if there is none yet
 }
 
 // part is a run of blocks.
@@ -45,6 +49,7 @@ func (p *Prompt) AddOpaque(hash uint64, bytes int) {
 // AddResponse adds an earlier response of the model, or another piece of the last one. All responses count as equal, because clients
 // and templates drop their reasoning.
 func (p *Prompt) AddResponse(bytes int) {
+	p.taskBegins = cmp.Or(p.taskBegins, p.bytes)
 	followsResponse := p.responses > 0 && p.parts[len(p.parts)-1].text == noText
 	if followsResponse {
 		p.bytes += bytes
@@ -52,6 +57,12 @@ func (p *Prompt) AddResponse(bytes int) {
 	}
 	p.responses++
 	p.AddOpaque(0, bytes)
+}
+
+// BeginTask says that the next texts are a message of the user.
+func (p *Prompt) BeginTask() {
+	p.hasFollowUp = p.responses > 0
+	p.taskBegins = 0
 }
 
 // AddText adds a text of the system, the user or a tool. It must not be empty.
@@ -70,6 +81,9 @@ func (p *Prompt) AddText(text []byte) {
 
 // Bytes returns the size of the prompt.
 func (p *Prompt) Bytes() int { return p.bytes }
+
+// taskBytes returns the size of the tool calls and their results since the user's last message.
+func (p *Prompt) taskBytes() int { return p.bytes - cmp.Or(p.taskBegins, p.bytes) }
 
 func (p *Prompt) begin(text, bytes int) {
 	p.parts = append(p.parts, part{block: len(p.hashes), bytes: p.bytes, text: text})

@@ -142,7 +142,7 @@ func (c *comparison) ask(owner string, messages ...string) int {
 	before := c.ours.processed
 	alone := c.alone.run(prompt, reply)
 
-	sent, place := c.tracker.Arrive(promptOf(owner, messages...), Situation{CanSend: true, Slots: 1})
+	sent, place := c.tracker.Arrive(promptOf(owner, messages...), Situation{CanSend: true, Slots: 1, Shape: shape})
 	if place != nil {
 		c.prefixes++
 		c.tracker.Placed(sent, c.ours.run(prompt[:Cut(prompt, starts[place.Text]+place.Offset)], ""), shape)

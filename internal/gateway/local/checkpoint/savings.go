@@ -79,6 +79,8 @@ func (a *savings) addResponse(s *Sent, response Counts, shape Shape) (saved int)
 		saved = s.savedByPrefix
 	}
 
+	saved += s.savedByHistory(response)
+
 	// A later loss is booked in advance, because a saving cannot be taken back once it is reported.
 	a.owed += s.displaced(response, shape)
 
@@ -150,6 +152,7 @@ func (f *family) cachedAlone(branch int, shape Shape) (cached int) {
 
 // noteLength records how long a prompt and its response were. If the engine has not said that, the prompt's checkpoints prove no more savings.
 func (s *Sent) noteLength(response Counts) {
+	s.length = response.Prompt
 	s.end = response.Prompt + response.Output
 	for _, c := range s.checkpoints {
 		c.alone.firstEnd = min(c.alone.firstEnd, s.end)

@@ -186,3 +186,35 @@ func TestNoKeepAliveGoesToARunnerWhileAnotherModelLoads(t *testing.T) {
 		t.Errorf("got the keep-alive %v restored after the load, want an hour", got)
 	}
 }
+
+func TestALoadTakesFromItsFirstCallToItsFirstSign(t *testing.T) {
+	const load = 40 * time.Second
+	for name, tc := range map[string]struct {
+		secondArrives time.Duration
+		listedFirst   bool
+	}{
+		"the list follows the first response":  {},
+		"the list precedes the first response": {listedFirst: true},
+		"a call arrives during the load":       {secondArrives: 30 * time.Second},
+	} {
+		s := &script{now: epoch}
+		s.tell(Listed{Changes: s.Changes()})
+		first, second := &Call{Key: "a", Model: "a"}, &Call{Key: "a", Model: "a"}
+		round := Round{Unordered: true, MayReload: true}
+		s.tell(Arrived{first, round})
+		s.now = epoch.Add(tc.secondArrives)
+		s.tell(Arrived{second, round})
+
+		s.now = epoch.Add(load)
+		if tc.listedFirst {
+			s.list("a", DefaultKeepAlive)
+		}
+		s.tell(Responded{first, true})
+		s.tell(Ended{first})
+		s.list("a", DefaultKeepAlive)
+
+		if got := s.Status("a", s.now).LoadTime; got != load {
+			t.Errorf("%s: got a load time of %v, want %v", name, got, load)
+		}
+	}
+}

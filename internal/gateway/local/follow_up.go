@@ -1,0 +1,194 @@
+package local
+
+import (
+	"cmp"
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// An agent's follow-up has its whole last task processed again, although the engine was idle while the person read; see
+// checkpoint/followup.go. This file finds that pause, and stops the work in it as soon as anybody needs the engine.
+// follow_up_history.go has the request.
+
+const (
+	// pauseBegins is how long the engine must have been idle after a task's last response.
+	pauseBegins = 2 * time.Second
+	// pausePoll is how often the work in a pause checks that it may go on.
+	pausePoll = 500 * time.Millisecond
+	// longestWork bounds the wait of a direct request that the node cannot see. The follow-up uses the part that is done by then.
+	longestWork = time.Minute
+	// sideRequestRatio is how many times shorter than a task's prompt a side request is, such as one for a title. llama.cpp keeps the task
+	// in RAM meanwhile.
+	sideRequestRatio = 4
+)
+
+// pause is the time after the last response of an agent's task. Engines.mu guards it.
+type pause struct {
+	task *visit             // the task's last call, which has ended; nil once its work has begun
+	stop context.CancelFunc // ends the wait or the work
+	done chan struct{}      // closed when the work has ended; nil before it begins
+}
+
+// WorksInPause reports whether the main engine is processing a history, which does not count in Deps.Busy.
+func (e *Engines) WorksInPause() bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.pause.done != nil
+}
+
+// interruptPause is called before each call. It returns when no work of a pause is left in the call's way.
+func (v *visit) interruptPause() {
+	v.e.mu.Lock()
+	v.stopPause()
+	done := v.e.pause.done
+	v.e.mu.Unlock()
+
+	if done != nil {
+		<-done
+	}
+}
+
+// stopPause stops the wait or the work, and forgets the task. A side request before the work only postpones it. The caller holds the lock.
+func (v *visit) stopPause() {
+	p := &v.e.pause
+	if p.stop != nil {
+		p.stop()
+		p.stop = nil
+	}
+	if p.task == nil {
+		return
+	}
+
+	// Any other call may continue the conversation or replace its cache, and the history would then do harm.
+	held, _ := v.target.Model(v.Request.Key())
+	isShort := v.Request.PromptBytes*sideRequestRatio <= p.task.Request.PromptBytes
+	isSideRequest := isShort && !v.Fields.Has(dialect.Tools) && keyOf(held) == p.task.model.key
+	if !isSideRequest {
+		v.e.deps.Log.Debug("the pause has ended with another request", "id", p.task.Request.ID)
+		p.task = nil
+	}
+}
+
+// awaitPause is called after each call. It begins to wait for a pause if this call or the one before a side request has ended a task.
+func (v *visit) awaitPause() {
+	e := v.e
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	v.stopPause()
+	if e.pause.task == nil && v.endsTask() {
+		e.pause.task = v
+	}
+	task := e.pause.task
+	if task == nil {
+		return
+	}
+
+	// The client's request is over, so only a later call, the time limit or the node's shutdown ends this context.
+	e.deps.Log.Debug("waiting for a pause, in which to process an agent's history", "id", task.Request.ID)
+	ctx, stop := context.WithTimeout(context.WithoutCancel(task.ctx), pauseBegins+longestWork)
+	e.pause.stop = stop
+	e.start(func(running context.Context) {
+		defer context.AfterFunc(running, stop)()
+		defer stop()
+		if periodic.Sleep(ctx, pauseBegins) {
+			task.repeated(ctx).usePause(task.tracked, stop)
+		}
+	})
+}
+
+// endsTask reports whether the call has got a complete response without a tool call, and expects a follow-up. The caller holds the lock.
+func (v *visit) endsTask() bool {
+	t := v.tracked
+	return t != nil && t.hasFinalResponse && v.model.prompts.ExpectsFollowUp(t.sent)
+}
+
+// repeated returns a call of the node itself with the same prompt, model and window.
+func (v *visit) repeated(ctx context.Context) *visit {
+	again := &visit{e: v.e, ctx: ctx, Call: v.Call, target: v.target, held: v.held, model: v.model, options: v.options, plan: v.plan}
+	again.HTTP = &http.Request{URL: v.HTTP.URL, Header: http.Header{}}
+
+	// The scheduler must not see the work, or it would hold back the very request that cancels it.
+	again.own = true
+	again.call = &residency.Call{Key: v.model.key, Model: v.held.Name, ForCluster: true}
+	return again
+}
+
+// usePause processes the history of a task if the engine is idle. stop ends the call's context.
+func (v *visit) usePause(task *trackedPrompt, stop context.CancelFunc) {
+	hadOtherClients := v.mayHaveOtherClients()
+	isIdle := v.e.deps.IsIdle(v.ctx, false) && v.hasSameRunner()
+	if !v.beginWork(isIdle) {
+		return
+	}
+	defer v.endWork()
+
+	// A program that uses Ollama directly shows only by its connection. Ollama's desktop app always has one.
+	go func() {
+		for periodic.Sleep(v.ctx, pausePoll) {
+			if !v.e.allowsPauseWork() || (!hadOtherClients && v.e.deps.HasOtherClients(v.ctx)) {
+				stop()
+			}
+		}
+	}()
+
+	err := v.sendHistory(task.sent)
+	v.e.deps.Log.Debug("the pause has ended", "id", v.Request.ID, "err", err)
+}
+
+// hasSameRunner reads the engine's list, and reports whether a request with the call's window and options would load nothing.
+func (v *visit) hasSameRunner() bool {
+	if !v.refresh() {
+		return false
+	}
+
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	loaded, _ := v.model.loadedIn(v.target)
+	hasSameWindow := loaded.ContextLength == cmp.Or(v.plan.Tokens, v.model.Default)
+	return hasSameWindow && v.model.options == v.optionsHash() && time.Until(loaded.ExpiresAt) > expiresSoon
+}
+
+// beginWork reports whether the work may begin. Each task gets only one try.
+func (v *visit) beginWork(isIdle bool) bool {
+	e := v.e
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if v.ctx.Err() != nil {
+		return false
+	}
+	e.pause.task = nil
+
+	runner := e.state.Status(v.model.key, time.Now())
+	isAlone := len(e.claimants)+runner.Calls == 0 && time.Since(runner.PromptedAt) > othersPause
+	if !isIdle || !isAlone || !e.allowsPauseWork() {
+		e.deps.Log.Debug("the pause has ended unused", "id", v.Request.ID, "idle", isIdle, "alone", isAlone)
+		return false
+	}
+
+	// As one of the runner's calls, the work is not mistaken for another program's.
+	round := residency.Round{Window: runner.Window, Options: runner.Options, ClientWindow: runner.ClientWindow, Unordered: true}
+	e.step(residency.Arrived{Call: v.call, Round: round})
+	e.pause.done = make(chan struct{})
+	return true
+}
+
+func (v *visit) endWork() {
+	e := v.e
+	e.mu.Lock()
+	defer e.mu.Unlock()
+
+	e.step(residency.Ended{Call: v.call})
+	close(e.pause.done)
+	e.pause.done = nil
+}
+
+// allowsPauseWork reports whether the settings allow it, and the node is neither reserved nor drained.
+func (e *Engines) allowsPauseWork() bool {
+	return !e.checkpointsOff.Load() && e.deps.AllowsBackgroundWork() && e.main().Serves()
+}

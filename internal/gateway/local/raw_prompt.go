@@ -1,0 +1,88 @@
+package local
+
+import (
+	"net/http"
+	"strings"
+
+	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/dialect/native"
+	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+	"github.com/ollamamax/ollamamax/internal/window"
+)
+
+// This file turns a part of a call's prompt into a raw request, from which llama.cpp gets the same tokens as from the call itself.
+
+const (
+	// gemmasBOS is the only first token that Ollama removes from a raw prompt.
+	gemmasBOS = "<bos>"
+	// maxVocabularyBytes bounds a response of /api/show with the model's vocabulary.
+	maxVocabularyBytes = 64 << 20
+)
+
+// asNative returns a variant of the call's body in Ollama's own API.
+func (v *visit) asNative(body []byte) (route string, converted []byte, err error) {
+	if v.isNative() {
+		return v.Request.Path, body, nil
+	}
+	call, err := native.Convert(v.Request.Path, body, v.details().Model)
+	if err != nil {
+		return "", nil, err
+	}
+	return call.Route, call.Body, nil
+}
+
+// renderRaw returns the raw prompt that equals a body of Ollama's own API, or "" after an error.
+func (v *visit) renderRaw(route string, body []byte, plan window.Plan) string {
+	_, reply, _ := v.ask(v.request(route, inWindow(forRendering(body), plan, true), plan), maxRendered)
+	text := gjson.GetBytes(reply, "_debug_info.rendered_template").Str
+	if v.Fields.Has(dialect.RawPrompt) || strings.HasPrefix(text, gemmasBOS) {
+		return text
+	}
+
+	// The tokenizer adds its first token to a raw prompt too, which would then have it twice.
+	return strings.TrimPrefix(text, v.firstToken())
+}
+
+// firstToken returns the token with which both the model's renderer and its tokenizer may begin a prompt, or "".
+func (v *visit) firstToken() string {
+	details := v.details()
+	if !details.lacksVocabulary {
+		return details.firstToken
+	}
+
+	request := v.request(dialect.ShowRoute, bodyFor(v.Request.Model, field("verbose", "true")), window.Plan{})
+	_, text, _ := v.ask(request, maxVocabularyBytes)
+	facts, _, err := resume.ReadShow(text)
+	if err != nil {
+		return ""
+	}
+
+	// A substring would keep the whole vocabulary in memory.
+	known := *details
+	known.firstToken = strings.Clone(facts.BOS)
+	known.lacksVocabulary = false
+
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	v.model.details = &known
+	return known.firstToken
+}
+
+// rawRequest returns the request that has a raw prompt processed by the call's runner. The engine refuses it if it is too long.
+func (v *visit) rawRequest(prompt string, plan window.Plan) *http.Request {
+	fields := append(v.runnerFields(), field("raw", "true"), field("prompt", string(rawjson.Quote(prompt))))
+	body := bodyFor(v.Request.Model, fields...).Bytes()
+	return v.request(dialect.GenerateRoute, inWindow(withOneToken(body), plan, true), plan)
+}
+
+// withOneToken returns a body that generates one token. It keeps the other options, because Ollama reloads the model if some of them differ.
+func withOneToken(body []byte) []byte {
+	options := rawjson.Value(body).Get("options")
+	if !options.IsObject() {
+		options = rawjson.Value("{}")
+	}
+	return rawjson.With(body, rawjson.Field{Name: "options", Value: rawjson.With(options, field("num_predict", "1"))}).Bytes()
+}

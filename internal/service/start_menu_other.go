@@ -1,0 +1,7 @@
+//go:build !windows
+
+package service
+
+func (startMenu) add(string) {}
+
+func (startMenu) remove() {}
