@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
-	"math"
 	"net/http"
 	"net/url"
 	"strings"
@@ -17,8 +16,6 @@ import (
 	sdk "go.opentelemetry.io/otel/sdk/trace"
 	"go.opentelemetry.io/otel/trace"
 	"golang.org/x/net/http/httpguts"
-
-	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Traces says where a node sends OpenTelemetry traces.
@@ -70,12 +67,8 @@ func (t Traces) validateEndpoint() error {
 	return nil
 }
 
-const (
-	maxSpans   = 4096 // spans that may wait for the collector; newer ones are dropped
-	batchSpans = 512
-	sendEvery  = time.Second // a node that crashes loses the spans since its last batch
-	closeGrace = time.Second // how long a stopping node waits for the collector to take the last spans
-)
+// closeGrace is how long a stopping node waits for the collector to take the last spans.
+const closeGrace = time.Second
 
 // Source names the node in its spans.
 type Source struct{ ID, Name, Version string }
@@ -89,11 +82,20 @@ func OpenTracer(
 		return nil, func() {}
 	}
 
-	ctx = context.WithoutCancel(ctx)
-	sending, giveUp := context.WithCancelCause(ctx)
+	q := &queue{
+		exporter: newExporter(cfg, transport),
+		log:      log.With("collector", cfg.url()),
+		spans:    make(chan sdk.ReadOnlySpan, maxSpans),
+		filled:   make(chan struct{}, 1),
+	}
+
+	ctx, giveUp := context.WithCancelCause(context.WithoutCancel(ctx))
+	stopping := make(chan struct{})
+	var sending sync.WaitGroup
+	sending.Go(func() { q.run(ctx, stopping) })
+
 	provider := sdk.NewTracerProvider(
-		sdk.WithBatcher(newCollector(sending, cfg, transport, log),
-			sdk.WithMaxQueueSize(maxSpans), sdk.WithMaxExportBatchSize(batchSpans), sdk.WithBatchTimeout(math.MaxInt64)),
+		sdk.WithSpanProcessor(q),
 		sdk.WithSampler(sdk.ParentBased(sdk.TraceIDRatioBased(cfg.Sample))),
 		sdk.WithResource(resource.NewSchemaless(
 			attribute.String("service.name", "ollamamax"),
@@ -103,20 +105,13 @@ func OpenTracer(
 		)),
 	)
 
-	// This replaces the batcher's own timer, with which the batches shrink to about one span if an export takes longer than its interval.
-	// The collector logs its errors and returns none, here and in Shutdown.
-	flushing, stopFlushing := context.WithCancel(ctx)
-	var flusher sync.WaitGroup
-	flusher.Go(func() { periodic.Every(flushing, sendEvery, func() { _ = provider.ForceFlush(flushing) }) })
-
 	stop = sync.OnceFunc(func() {
 		defer giveUp(nil)
 		timeout := time.AfterFunc(closeGrace, func() { giveUp(errors.New("no response before the node stopped")) })
 		defer timeout.Stop()
 
-		stopFlushing()
-		flusher.Wait()
-		_ = provider.Shutdown(ctx)
+		close(stopping)
+		sending.Wait()
 		(&http.Client{Transport: transport}).CloseIdleConnections()
 	})
 	return provider.Tracer("ollamamax"), stop

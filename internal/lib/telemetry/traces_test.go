@@ -95,6 +95,36 @@ func TestASlowCollectorGetsAllSpans(t *testing.T) {
 	})
 }
 
+func TestACollectorThatCannotKeepUpIsNamed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeCollector{status: 200}
+		c.record(t, time.Millisecond, 2*maxSpans)()
+		if !strings.Contains(c.log.String(), "the collector is too slow") {
+			t.Error(&c.log)
+		}
+	})
+}
+
+// If an export holds a mutex for which the new span waits, the bubble's clock stands still, and this test never ends.
+func TestASpanThatEndsDuringAnExportGoesWithTheNext(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := &fakeCollector{status: 200}
+		c.delay.Store(int64(sendEvery / 2))
+		cfg := Traces{Endpoint: "http://collector/otlp/", Headers: map[string]string{"X-Key": "hush"}, Sample: 1}
+		tracer, stop := OpenTracer(t.Context(), cfg, Source{}, c, slog.New(slog.DiscardHandler))
+		defer stop()
+
+		for range 2 {
+			_, span := tracer.Start(t.Context(), "span")
+			span.End()
+			time.Sleep(sendEvery + sendEvery/3)
+		}
+		if got := c.spans.Load(); got != 2 {
+			t.Errorf("got %d spans, want 2", got)
+		}
+	})
+}
+
 func TestOpenTelemetrysVariablesChangeNothing(t *testing.T) {
 	for name, value := range map[string]string{
 		"OTEL_TRACES_EXPORTER":               "otlp",
