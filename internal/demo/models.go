@@ -134,5 +134,5 @@ func post(ctx context.Context, url string, body io.Reader) error {
 	if resp.StatusCode >= http.StatusBadRequest {
 		return fmt.Errorf("status %d", resp.StatusCode)
 	}
-	return nil
+	return lines.Err()
 }
