@@ -39,9 +39,9 @@ SIMULATED = -exec 'env GOGC=400 $(IN_MEMORY)'
 # make lint runs go vet. The settings of the developer's own Ollama must not reach a test.
 TEST = env $(addprefix -u ,$(filter OLLAMA_% LLAMA_%,$(.VARIABLES))) $(GO) test -vet=off -timeout 30m
 # With the packages' -trimpath, tests and tools share what was compiled. The compiler and the linker save a sixth of their time
-# if they collect garbage only at a memory limit.
+# if they collect garbage only at a memory limit. No program is linked with debug information, so compiling that would be wasted.
 ifeq ($(findstring -toolexec,$(GOFLAGS)),)
-export GOFLAGS := -trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1GiB' $(shell $(GO) env GOFLAGS)
+export GOFLAGS := -trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1GiB' -gcflags=all=-dwarf=false $(shell $(GO) env GOFLAGS)
 endif
 # The packages are built without cgo too.
 PLAIN := CGO_ENABLED=0
@@ -50,8 +50,8 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 
 .PHONY: demo help build lint clean
-.PHONY: figures storm home days real-days parity sequences workloads chaos fuzz field windows bench idle
-.PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-windows
+.PHONY: figures race-commands storm home days real-days parity sequences workloads chaos fuzz field windows bench idle
+.PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-systems
 
 include tools/tiers.mk
 
@@ -63,6 +63,9 @@ figures: parts                ## the performance measurements; run them on an id
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 20m -run FiguresOfAgents ./internal/schedule
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
+
+race-commands: .cache/bin/testreport ## the long tests of the commands under the race detector, which test-race leaves out
+	$(LONG) $(UNDER_RACE) -timeout 80m $(COMMANDS)
 
 # SEED=7 runs one seed and prints its log, and FIRST=1001 begins with another seed.
 SEEDED = $(if $(SEED),-run OneSeed -seed $(SEED),-run ManySeeds -first $(or $(FIRST),1) -seeds $(SEEDS) -logs $(CURDIR)/.cache/$@)
@@ -188,14 +191,15 @@ govulncheck: .cache/bin/govulncheck  ## known vulnerabilities that the program c
 	$(PLAIN) $(GO) build -C tools/$* -ldflags '-s -w' -o ../../$@ tool
 	touch $@
 
-# Not a part of make lint, because it compiles everything once more. .ci/run does that anyway, for the Windows package.
-lint-windows:
-	$(PLAIN) GOOS=windows $(GO) vet $(PACKAGE_FLAGS) ./cmd/... ./internal/...
+lint-systems: .cache/bin/vet  ## the type checker and go vet's checks for Windows and macOS
+	$(PLAIN) GOGC=300 GOOS=windows GOARCH=amd64 $< ./cmd/... ./internal/...
+	$(PLAIN) GOGC=300 GOOS=darwin GOARCH=arm64 $< ./cmd/... ./internal/...
 
+.cache/bin/vet: TOOL_PACKAGE := ./vet
 .cache/bin/staticcheck: TOOL_PACKAGE := honnef.co/go/tools/cmd/staticcheck
 .cache/bin/gofumpt: TOOL_PACKAGE := mvdan.cc/gofumpt
 .cache/bin/gocognit: TOOL_PACKAGE := github.com/uudashr/gocognit/cmd/gocognit
-.cache/bin/staticcheck .cache/bin/gofumpt .cache/bin/gocognit: tools/go.mod
+.cache/bin/staticcheck .cache/bin/gofumpt .cache/bin/gocognit .cache/bin/vet: tools/go.mod
 	$(PLAIN) $(GO) build -C tools -ldflags '-s -w' -o ../$@ $(TOOL_PACKAGE)
 	touch $@
 

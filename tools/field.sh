@@ -162,7 +162,7 @@ uv() {
 run_isolated() {
 	go mod download # the tests build the program, and have no network
 	"${isolate[@]}" env -i PATH="$(go env GOROOT)/bin:$PATH" HOME="$into/home" TMPDIR="${TMPDIR:-/tmp}" \
-		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
+		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS="-trimpath -gcflags=all=-dwarf=false" CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
 		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" \
 		OLLAMAMAX_LONG=1 OLLAMAMAX_VULKAN="$PWD/.cache/vulkan" OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" FIRST="${FIRST-}" \
@@ -181,7 +181,7 @@ run_as_root() {
 	shift
 	((EUID == 0)) || { say "$name needs root, and is skipped"; return; }
 	unshare --net env -i PATH="$(go env GOROOT)/bin:$PATH" HOME="$into/home" TMPDIR="${TMPDIR:-/tmp}" \
-		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS=-trimpath CGO_ENABLED=0 \
+		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS="-trimpath -gcflags=all=-dwarf=false" CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_DEBIAN="$PWD/.cache/debian/root" \
 		OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" OLLAMAMAX_SHOW=1 OLLAMAMAX_DOCKER="$PWD/.cache/containers/docker" \
 		OLLAMAMAX_FIELD="$into" go test ./e2e -count=1 -v -timeout 1h "$@" -run "^$name\$"
@@ -195,7 +195,7 @@ run_in_kubernetes() {
 		return
 	fi
 	# The script may have to download its programs, so it keeps this environment. The test gives its own programs an empty one.
-	OLLAMAMAX_KUBERNETES=1 OLLAMAMAX_ENGINE="$PWD/.cache/engine" GOFLAGS=-trimpath CGO_ENABLED=0 \
+	OLLAMAMAX_KUBERNETES=1 OLLAMAMAX_ENGINE="$PWD/.cache/engine" GOFLAGS="-trimpath -gcflags=all=-dwarf=false" CGO_ENABLED=0 \
 		"$with_kubernetes" go test ./e2e -count=1 -v -timeout 1h -run '^TestRealKubernetes$' "$@"
 }
 

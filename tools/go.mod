@@ -13,6 +13,7 @@ require (
 	github.com/ollama/ollama v0.33.0
 	github.com/tc-hib/winres v0.3.1
 	github.com/x448/float16 v0.8.4
+	golang.org/x/tools v0.54.0
 )
 
 require (
@@ -94,7 +95,6 @@ require (
 	golang.org/x/sys v0.51.0 // indirect
 	golang.org/x/term v0.49.0 // indirect
 	golang.org/x/text v0.45.0 // indirect
-	golang.org/x/tools v0.54.0 // indirect
 	golang.org/x/xerrors v0.0.0-20200804184101-5ec99f83aff1 // indirect
 	gonum.org/v1/gonum v0.15.0 // indirect
 	google.golang.org/protobuf v1.34.1 // indirect

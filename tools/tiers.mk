@@ -2,16 +2,17 @@
 #
 # A test chooses its tier itself: see internal/lib/testenv/tiers.go. Each tier NAME has two steps, so that nothing is compiled while a test
 # with a deadline runs: prepare-NAME downloads and compiles, and run-NAME tests.
-TIERS := race sim e2e browser releases parity tools
+TIERS := race commands sim e2e browser releases parity tools
 
 test:                         ## every package's short tests, a simulated cluster, and the built program with a real Ollama
 	@tools/summary.sh $(STEPS_IN_TURN) prepare-short run-short
-	@echo '`make test-all` adds the race detector, the long simulations, the end-to-end and browser tests, old releases, parity, the build tools and the linters.'
+	@echo '`make test-all` adds the race detector, the commands in simulated clusters, the long simulations, the end-to-end and browser tests, old releases, parity, the build tools and the linters.'
 
 test-all:                     ## make test, make lint and the tiers below
 	@tools/summary.sh --all $(STEPS_IN_TURN) prepare-short run-short slower-tiers
 
-test-race:                    ## the packages that have goroutines, with their long tests, under the race detector
+test-race:                    ## the packages that have goroutines under the race detector, with their long tests except those of the commands
+test-commands:                ## the commands, in simulated clusters
 test-sim:                     ## the long simulations and computations
 test-e2e:                     ## the built program and its packages with real engines, services and networks
 test-browser:                 ## the web UI in Chromium
@@ -34,7 +35,7 @@ tiers-in-turn:
 	@$(STEPS_IN_TURN) $(filter-out run-sim,$(TIERS:%=run-%))
 
 sim-meanwhile:
-	@log=$$(nice -n 19 $(STEPS_IN_TURN) run-sim 2>&1); status=$$?; printf '%s\n' "$$log" | grep -v 'passed so far$$'; exit $$status
+	@bash -o pipefail -c "nice -n 19 $(STEPS_IN_TURN) run-sim 2>&1 | sed -u '/passed so far/d; s/^/sim: /'"
 
 REPORT = .cache/bin/testreport $(TEST) -json -count=1
 LONG := OLLAMAMAX_LONG=1
@@ -44,22 +45,23 @@ COMPILE = $(GO) list -export -deps -test -f '{{""}}'
 # e2e runs by itself, because it links the program first.
 PACKAGES := ./cmd/... ./internal/...
 # The packages whose tests take longest begin first.
-LONGEST := ./cmd/ollamamax $(addprefix ./internal/,node gateway models schedule mesh)
-# Simulated clusters that would take four times as long under the race detector. It watches those of node, cmd and the storm.
+LONGEST := $(addprefix ./internal/,node gateway models schedule mesh)
+# These simulated clusters would take four times as long under the race detector. It watches those of node, ordinary and storm.
+COMMANDS := ./cmd/ollamamax
 SCENARIOS := $(addprefix ./internal/clustertest/,scenarios workloads home days)
 # Packages that compute for long, and have no goroutines for the race detector to watch.
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
   dialect/translate plan/placement lib/tinymodel/testmodels)
 # $(call folders_with,PATTERN) lists the packages whose source matches a pattern.
 folders_with = $(sort $(patsubst %/,./%,$(dir $(shell grep -rlE --include='*.go' --exclude-dir=testdata '$(1)' cmd internal))))
-CONCURRENT = $(filter-out $(SEQUENTIAL) $(SCENARIOS),$(call folders_with,^func (Test|Fuzz|Example)))
+CONCURRENT = $(filter-out $(SEQUENTIAL) $(COMMANDS) $(SCENARIOS),$(call folders_with,^func (Test|Fuzz|Example)))
 # test-sim runs the long tests that test-race leaves out.
 COMPUTING = $(filter $(CONCURRENT),$(call folders_with,testenv\.Computes))
 SEQUENTIAL_LONG = $(filter $(SEQUENTIAL),$(call folders_with,testenv\.(Long|Computes)))
 
 # The tests of e2e that are in none of these groups belong to test-e2e.
 SMOKE := ^TestSmoke
-IN_BROWSER = $(shell tools/tests-that-call.sh browser e2e)
+IN_BROWSER = $(shell tools/tests-that-call.sh 'browser|browseAsOwner' e2e)
 WITH_RELEASES = $(shell tools/tests-that-call.sh 'releaseProgram|buildRelease|eachRelease' e2e)
 END_TO_END = $(LONG) $(PARTS) $(PLAIN) $(REPORT) -parallel 8
 # Tests in a network of their own cannot download anything, so their prepare step must have done that.
@@ -77,22 +79,30 @@ short-compile:
 
 run-short:
 	@echo '== Testing the packages'
-	@$(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(LONGEST) $(PACKAGES) ./e2e/parity/...
+	@$(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(COMMANDS) $(LONGEST) $(PACKAGES) ./e2e/parity/...
 	@echo '== Testing the program with a real Ollama'
 	@$(END_TO_END) $(OWN_NETWORK) -run '$(SMOKE)' ./e2e
 
-# A test binary has no debug information, so compiling that would be wasted. Races are detected in all code, and the misuse of unsafe
-# pointers in ours.
+# Races are detected in all code, and the misuse of unsafe pointers in ours. These flags replace the one in GOFLAGS, so they repeat it.
 RACE := -race -gcflags='all=-dwarf=false -d=checkptr=0' -gcflags=./...=-dwarf=false
 prepare-race: .cache/bin/testreport
-	@$(COMPILE) $(RACE) $(CONCURRENT)
+	@$(COMPILE) $(RACE) $(CONCURRENT) $(COMMANDS)
 
 # Go's race detector crashes when two threads fire timers of one synctest bubble at once (golang/go#78156), so each package gets
 # one thread. The detector finds races by missing synchronization, and does not need goroutines to run at the same moment.
 # A package's tests take turns, because sharing this thread costs them a fifth more CPU time.
+UNDER_RACE = $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 1
 run-race:
 	@echo '== Testing under the race detector'
-	@$(LONG) $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 1 $(LONGEST) $(CONCURRENT)
+	@$(LONG) $(UNDER_RACE) $(LONGEST) $(CONCURRENT)
+	@$(UNDER_RACE) $(COMMANDS)
+
+prepare-commands: .cache/bin/testreport
+	@$(PLAIN) $(COMPILE) $(COMMANDS)
+
+run-commands:
+	@echo '== Testing the commands'
+	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) $(COMMANDS)
 
 prepare-sim: .cache/bin/testreport clients
 	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING) $(SEQUENTIAL_LONG)
@@ -100,7 +110,7 @@ prepare-sim: .cache/bin/testreport clients
 run-sim:
 	@echo '== Running the long simulations'
 	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) -timeout 80m $(SCENARIOS)
-	@$(PARTS) $(PLAIN) $(REPORT) $(SIMULATED) -run '$(shell tools/tests-that-call.sh testenv.Computes cmd internal)' $(COMPUTING)
+	@$(PARTS) $(PLAIN) $(REPORT) $(SIMULATED) -run '$(shell tools/tests-that-call.sh testenv.Computes internal)' $(COMPUTING)
 	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh 'testenv.Long|testenv.Computes' internal)' $(SEQUENTIAL_LONG)
 
 prepare-browser prepare-releases: prepare-e2e

@@ -19,7 +19,7 @@ target=windows into=$PWD/.cache/windows builds=$PWD/bin/wine
 
 release=5489397 # 0.10.0
 wine_suite=sid  # in trixie's Wine, GetAdaptersAddresses fails, so a node finds no network card
-export CGO_ENABLED=0 GOFLAGS="-trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1GiB' -buildvcs=false"
+export CGO_ENABLED=0 GOFLAGS="-trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1GiB' -gcflags=all=-dwarf=false -buildvcs=false"
 
 main() {
 	if [[ ${1-} == --built ]]; then

@@ -23,7 +23,7 @@ jobs:
         with: {persist-credentials: false}
       - uses: actions/setup-go@v6
         with: {go-version: "1.27", check-latest: true, cache: false}
-      - run: make package lint-windows reproducible
+      - run: make package lint-systems reproducible
       - uses: actions/upload-artifact@v6
         with: {name: dist, path: dist, if-no-files-found: error, retention-days: 7}
 

@@ -14,7 +14,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        target: [test, lint, test-race, test-sim, test-e2e, test-browser, test-releases, test-parity, test-tools]
+        target: [test, lint, test-race, test-commands, test-sim, test-e2e, test-browser, test-releases, test-parity, test-tools]
     uses: ./.github/workflows/debian.yml
     with:
       target: ${{ matrix.target }}

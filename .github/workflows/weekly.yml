@@ -1,4 +1,4 @@
-# Finds what breaks without a commit: a new Ollama, a new operating system, or a new vulnerability.
+# Finds what breaks without a commit: a new Ollama, a new operating system, or a new vulnerability. It also runs what is too slow for each push.
 name: Weekly
 
 on:
@@ -13,6 +13,10 @@ jobs:
   newest-ollama:
     uses: ./.github/workflows/debian.yml
     with: {target: compatibility}
+
+  race-commands:
+    uses: ./.github/workflows/debian.yml
+    with: {target: race-commands}
 
   install:
     uses: ./.github/workflows/install.yml

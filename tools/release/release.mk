@@ -15,8 +15,6 @@ SHARE := share/man/man1/ollamamax.1 share/bash-completion/completions/ollamamax 
 MANUAL := README.md LICENSE CHANGELOG.md CONTRIBUTING.md DESIGN.md SECURITY.md docs internal/config/example.yaml \
   deploy/prometheus deploy/grafana '*/README.md'
 PLATFORMS ?= linux/amd64 linux/arm64 darwin/amd64 darwin/arm64 windows/amd64 windows/arm64
-# Further flags for compiling the packages. A release has none.
-PACKAGE_FLAGS ?=
 # The model of the smoke tests.
 MODEL ?= smollm2:135m
 
@@ -41,7 +39,7 @@ package: .cache/bin/nfpm share  ## release archives and packages for every platf
 	  os=$${p%/*}; arch=$${p#*/}; name=ollamamax-$$os-$$arch; ext=; [ $$os = windows ] && ext=.exe; \
 	  echo "build $$p"; \
 	  [ $$os != windows ] || $(PLAIN) $(GO) run -C tools ./resources .. $$arch $(VERSION) || exit 1; \
-	  GOOS=$$os GOARCH=$$arch CGO_ENABLED=0 $(GO) build $(BUILD) $(PACKAGE_FLAGS) -o bin/$$name ./cmd/ollamamax || exit 1; \
+	  GOOS=$$os GOARCH=$$arch CGO_ENABLED=0 $(GO) build $(BUILD) -o bin/$$name ./cmd/ollamamax || exit 1; \
 	  rm -f cmd/ollamamax/resources_windows_$$arch.syso; \
 	  mkdir -p bin/$$p && ln -f bin/$$name bin/$$p/ollamamax$$ext || exit 1; \
 	  $(PLAIN) $(GO) run -C tools ./licenses .. $$os $$arch >bin/$$p/THIRD_PARTY_LICENSES.txt || exit 1; \
