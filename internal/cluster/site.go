@@ -122,7 +122,7 @@ func sameSite(a, b Target) bool {
 	bIsLocal := siteB.Machine != ""
 	switch {
 	case aIsLocal && bIsLocal:
-		onlyOneUsesLoopback := isLoopback(siteA.IP) != isLoopback(siteB.IP)
+		onlyOneUsesLoopback := IsLoopback(siteA.IP) != IsLoopback(siteB.IP)
 		return siteA.Machine == siteB.Machine && (siteA.IP == siteB.IP || onlyOneUsesLoopback)
 	case aIsLocal:
 		return a.Node.ListensAt(siteB.IP)
@@ -136,7 +136,8 @@ func sameModels(a, b []Model) bool {
 	return slices.EqualFunc(a, b, func(a, b Model) bool { return a.Name == b.Name && a.IsUnchangedFrom(b) })
 }
 
-func isLoopback(ip string) bool {
+// IsLoopback reports whether ip is a loopback or wildcard address.
+func IsLoopback(ip string) bool {
 	addr, err := netip.ParseAddr(ip)
 	return err == nil && (addr.IsLoopback() || addr.IsUnspecified())
 }

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/sys/windows"
 
+	"github.com/ollamamax/ollamamax/internal/lib/atomicfile"
 	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
@@ -91,16 +92,7 @@ func setRights(path, sddl string) error {
 	if err != nil {
 		return err
 	}
-
-	list, _, err := rights.DACL()
-	if err == nil {
-		const what = windows.DACL_SECURITY_INFORMATION | windows.PROTECTED_DACL_SECURITY_INFORMATION
-		err = windows.SetNamedSecurityInfo(path, windows.SE_FILE_OBJECT, what, nil, nil, list, nil)
-	}
-	if err != nil {
-		return &fs.PathError{Op: "set the permissions of", Path: path, Err: err}
-	}
-	return nil
+	return atomicfile.SetRights(path, rights)
 }
 
 // handOver gives a config.ini to this user, and lets all others read it.

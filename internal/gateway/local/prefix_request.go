@@ -10,6 +10,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/checkpoint"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/window"
 )
@@ -88,7 +89,7 @@ func (v *visit) awaitOthersPrefix() {
 	done := v.model.prefixDone
 	v.e.mu.Unlock()
 	if done != nil {
-		awaitRetry(v.ctx, done)
+		periodic.Await(v.ctx, done)
 	}
 }
 

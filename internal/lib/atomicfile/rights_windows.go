@@ -43,7 +43,11 @@ func Restrict(path string) error {
 	if err != nil {
 		return err
 	}
+	return SetRights(path, rights)
+}
 
+// SetRights replaces the access control list of a file or a folder, which then inherits no rights.
+func SetRights(path string, rights *windows.SECURITY_DESCRIPTOR) error {
 	list, _, err := rights.DACL()
 	if err == nil {
 		const what = windows.DACL_SECURITY_INFORMATION | windows.PROTECTED_DACL_SECURITY_INFORMATION

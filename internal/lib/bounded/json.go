@@ -21,7 +21,7 @@ func CheckJSON(data []byte, nesting int) error {
 		beginsElement := false
 		switch data[i] {
 		case '"':
-			i = closingQuote(data, i)
+			i = ClosingQuote(data, i)
 		case '[', '{':
 			unclosed = append(unclosed, data[i])
 			if len(unclosed) > nesting {
@@ -44,8 +44,8 @@ func CheckJSON(data []byte, nesting int) error {
 	return nil
 }
 
-// closingQuote returns the index of the quote that ends the string which opens at start. If there is none, the result is beyond the data.
-func closingQuote(data []byte, start int) int {
+// ClosingQuote returns the index of the quote that ends the string which opens at start. If there is none, the result is beyond the data.
+func ClosingQuote(data []byte, start int) int {
 	i := start + 1
 	for i < len(data) && data[i] != '"' {
 		if data[i] == '\\' {

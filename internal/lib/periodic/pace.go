@@ -126,14 +126,7 @@ func (t *Ticker) Stop() {
 }
 
 // Wait waits for the next tick, and returns false if ctx has ended.
-func (t *Ticker) Wait(ctx context.Context) bool {
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
-}
+func (t *Ticker) Wait(ctx context.Context) bool { return Await(ctx, t.C) }
 
 // Poll is like Every, but slows down while the Pace of ctx is idle.
 func Poll(ctx context.Context, interval time.Duration, do func()) {

@@ -25,9 +25,13 @@ func Every(ctx context.Context, interval time.Duration, do func()) {
 func Sleep(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()
+	return Await(ctx, timer.C)
+}
 
+// Await waits until it can receive from c, and returns false if ctx ends first.
+func Await[T any](ctx context.Context, c <-chan T) bool {
 	select {
-	case <-timer.C:
+	case <-c:
 		return true
 	case <-ctx.Done():
 		return false

@@ -7,6 +7,8 @@ import (
 	"slices"
 	"unicode/utf16"
 	"unicode/utf8"
+
+	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 )
 
 // maxLong is the length limit, in bytes, of the members that JSON's caller names as long.
@@ -26,7 +28,7 @@ func JSON(data []byte, long ...string) []byte {
 		if start < 0 {
 			return append(out, data...)
 		}
-		end := closingQuote(data, start)
+		end := bounded.ClosingQuote(data, start)
 		between := data[:start]
 		quoted := data[start : end+1]
 
@@ -46,18 +48,6 @@ func JSON(data []byte, long ...string) []byte {
 		out = append(out, quoted...)
 		data = data[end+1:]
 	}
-}
-
-// closingQuote returns the index of the quote that ends the string which opens at start. The data must be valid JSON.
-func closingQuote(data []byte, start int) int {
-	i := start + 1
-	for data[i] != '"' {
-		if data[i] == '\\' {
-			i++
-		}
-		i++
-	}
-	return i
 }
 
 // EscapeJSON writes the control characters and invisible characters of a JSON text as \uXXXX. A program reads the same values as before.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
@@ -184,18 +185,9 @@ func (x *Supplier) askLeader(ctx context.Context, digest string, req leaseReques
 var errLeaseLost = errors.New("another node is downloading it from the registry")
 
 // renewLease tells the current leader that this node is downloading a blob, until ctx ends. If another node has the
-// lease, renewLease calls lost.
+// lease, renewLease calls lost, which must end ctx.
 func (x *Supplier) renewLease(ctx context.Context, digest string, lost func(error)) {
-	ticker := time.NewTicker(renewEvery)
-	defer ticker.Stop()
-
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-ticker.C:
-		}
-
+	periodic.Every(ctx, renewEvery, func() {
 		granted, err := x.askForLease(ctx, digest, leaseRequest{Renew: true})
 		switch {
 		case ctx.Err() != nil:
@@ -204,9 +196,8 @@ func (x *Supplier) renewLease(ctx context.Context, digest string, lost func(erro
 			x.deps.Log.Debug("cannot renew a download lease; will retry", "blob", shortDigest(digest), "err", err)
 		case !granted:
 			lost(errLeaseLost)
-			return
 		}
-	}
+	})
 }
 
 // giveLeaseBack tells the leader that this node does not download the blob any more, also when ctx has ended.
