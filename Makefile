@@ -195,6 +195,7 @@ lint-systems: .cache/bin/vet  ## the type checker and go vet's checks for Window
 	$(PLAIN) GOGC=300 GOOS=windows GOARCH=amd64 $< ./cmd/... ./internal/...
 	$(PLAIN) GOGC=300 GOOS=darwin GOARCH=arm64 $< ./cmd/... ./internal/...
 
+.cache/bin/vet: tools/vet/main.go
 .cache/bin/vet: TOOL_PACKAGE := ./vet
 .cache/bin/staticcheck: TOOL_PACKAGE := honnef.co/go/tools/cmd/staticcheck
 .cache/bin/gofumpt: TOOL_PACKAGE := mvdan.cc/gofumpt
