@@ -59,6 +59,7 @@ require (
 	golang.org/x/text v0.45.0
 	golang.org/x/time v0.16.0
 	google.golang.org/protobuf v1.36.12
+	gotest.tools/v3 v3.5.2
 	rsc.io/qr v0.2.0
 )
 

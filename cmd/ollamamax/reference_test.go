@@ -1,16 +1,14 @@
 package main
 
 import (
-	"flag"
 	"fmt"
 	"os"
 	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
+	"gotest.tools/v3/golden"
 )
-
-var update = flag.Bool("update", false, "rewrite docs/reference/commands.md")
 
 func TestTheReferenceMatchesTheCommands(t *testing.T) {
 	t.Setenv("OLLAMAMAX_API", "") // the default of --api
@@ -39,7 +37,7 @@ func TestTheReferenceMatchesTheCommands(t *testing.T) {
 		}
 	}
 	describe(root())
-	if *update {
+	if golden.FlagUpdate() {
 		if err := os.WriteFile(file, []byte(text.String()), 0o644); err != nil {
 			t.Fatal(err)
 		}
