@@ -76,8 +76,8 @@ func (e *EndSessions) valid() bool {
 	return validCount && validIDs && validTime(e.SignOuts.At)
 }
 
-// endSessions records sign-outs, and drops those that have expired. Those of a revoked key stay until then, because a rotation with a
-// grace period revokes a key and creates it again.
+// endSessions records sign-outs, and drops those that have expired. Those of a revoked key stay until then, because up to 0.11.0 a
+// rotation with a grace period revokes a key and creates it again.
 func (s *State) endSessions(e *EndSessions, at time.Time) (*State, error) {
 	if s.SignOuts[e.Key].Covers(e.SignOuts) {
 		return s, nil

@@ -53,9 +53,8 @@ func TestAGuestGetsTheCloudOnlyIfTheInvitationSaysSo(t *testing.T) {
 		_, inBackup := cluster.SplitNoFallback(backup.Of(k.state, noon, true).Users[2].Models)
 
 		got := [3]bool{key.Get("no_reserve").Bool(), rotated.Get("no_reserve").Bool(), inBackup}
-		if got != [3]bool{want, want, want} || k.state.LeastFormat > cluster.OldestPeerFormat {
-			t.Errorf("with %q: the key, its successor and the backup are barred: %v in format %d, want %t in the previous release's",
-				fields, got, k.state.LeastFormat, want)
+		if got != [3]bool{want, want, want} {
+			t.Errorf("with %q: the key, its successor and the backup are barred: %v, want %t", fields, got, want)
 		}
 	}
 }
@@ -92,11 +91,6 @@ func TestAnInvitationsKeyExpiresAndItsLinkDoesNotOutlastIt(t *testing.T) {
 		key := max(0, k.accept(t, invitation).Get("expires_at").Time().Sub(noon))
 		if link != tc.link || key != tc.key {
 			t.Errorf("got a link for %s and a key for %s, want %+v", link, key, tc)
-		}
-
-		// 0.10.0 would give the guest a key that never expires.
-		if needsUpgrade := k.state.LeastFormat > cluster.OldestPeerFormat; needsUpgrade != (tc.expires+tc.changedTo != "") {
-			t.Errorf("%+v: got the format %d, want a new one exactly if an expiry was set", tc, k.state.LeastFormat)
 		}
 	}
 }
@@ -144,8 +138,5 @@ func TestChangingOneLimitKeepsTheOthersOfEachKey(t *testing.T) {
 		if err != nil || string(got) != step.want {
 			t.Errorf("after %s: got %s (%v), want %s", step.change, got, err, step.want)
 		}
-	}
-	if k.state.LeastFormat > cluster.OldestPeerFormat {
-		t.Errorf("got the format %d, want the previous release's", k.state.LeastFormat)
 	}
 }

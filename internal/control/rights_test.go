@@ -16,22 +16,22 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// keyring is the operators' API around a State, in a cluster whose other node reads a given format.
+// keyring is the operators' API around a State.
 type keyring struct {
 	mux   *http.ServeMux
 	state *cluster.State
-	// between runs while a key is revoked and not yet created again.
-	between func()
+	// before runs before each command.
+	before func(cluster.Command)
 }
 
 // newKeyring gives ann three keys, whose secrets are their descriptions, and bob one.
 func newKeyring(t *testing.T) *keyring {
 	t.Helper()
-	k := &keyring{http.NewServeMux(), cluster.NewState(), func() {}}
+	k := &keyring{http.NewServeMux(), cluster.NewState(), func(cluster.Command) {}}
 	k.state.ClusterID = "c"
 	apply := func(_ context.Context, c cluster.Command) (err error) {
-		// As beside a node of the previous release, a command loses the fields that it can do without.
-		k.state, err = k.state.Apply(c.ForPreviousRelease())
+		k.before(c)
+		k.state, err = k.state.Apply(c)
 		return err
 	}
 	for secret, key := range map[string]cluster.Key{
@@ -53,13 +53,6 @@ func newKeyring(t *testing.T) *keyring {
 		Reachable: func() []string { return nil },
 		Apply:     apply,
 		Meter:     noMeter{},
-		ApplyBoth: func(ctx context.Context, first, second cluster.Command) error {
-			if err := apply(ctx, first); err != nil {
-				return err
-			}
-			k.between()
-			return apply(ctx, second)
-		},
 		Usage: func(context.Context, int) ([]api.Usage, []string) {
 			return []api.Usage{{User: "ann", Model: "llama3"}, {User: "ann", Model: hidden}, {User: "bob", Model: "llama3"}, {Model: "llama3"}}, nil
 		},

@@ -62,14 +62,18 @@ func TestRotationKeepsTheRightsAndNeverExtendsTheOldKey(t *testing.T) {
 	}
 }
 
-func TestAGracePeriodDoesNotBringBackARemovedUser(t *testing.T) {
-	k := newKeyring(t)
-	k.between = func() { // another admin, on another node
-		k.state, _ = k.state.Apply(cluster.Command{At: noon, RevokeKeys: &cluster.RevokeKeys{User: "bob"}})
-	}
-	status, _ := k.ask(t, cluster.Caller{}, "POST /api/v1/keys/"+idOf("bob")+"/rotate", `{"grace":"1d"}`)
-	if left := keysOf(k.state, &cluster.ChangeRights{User: "bob"}); status != 404 || len(left) > 0 {
-		t.Errorf("status %d, and bob has %d keys", status, len(left))
+func TestARotationDoesNotBringBackAUserWhoIsRemovedMeanwhile(t *testing.T) {
+	for _, step := range []string{"create key", "change rights"} {
+		k := newKeyring(t)
+		k.before = func(c cluster.Command) {
+			if c.Kind() == step {
+				k.state, _ = k.state.Apply(cluster.Command{At: noon, RevokeKeys: &cluster.RevokeKeys{User: "bob"}})
+			}
+		}
+		status, _ := k.ask(t, cluster.Caller{}, "POST /api/v1/keys/"+idOf("bob")+"/rotate", `{"grace":"1d"}`)
+		if left := keysOf(k.state, &cluster.ChangeRights{User: "bob"}); status != 404 || len(left) > 0 {
+			t.Errorf("removed before %q: got the status %d and %d keys, want 404 and none", step, status, len(left))
+		}
 	}
 }
 

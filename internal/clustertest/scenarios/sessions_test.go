@@ -107,7 +107,7 @@ func TestSigningOutEndsOneSessionOnEveryNode(t *testing.T) {
 		tablet.expect(t, "a session that was ended by its cookie", 401, nodes...)
 		signsIn(t, nodes[0], key).expect(t, "a new session", 200, nodes...)
 
-		// A rotation with a grace period revokes the key, and creates it again.
+		// A rotation with a grace period keeps the old key, and its sign-outs.
 		asAdmin(t, nodes[0], "POST", "/keys/"+id+"/rotate", `{"grace":"1h"}`)
 		nodes[1].Restart()
 		c.AwaitSettled()
