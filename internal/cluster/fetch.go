@@ -23,7 +23,7 @@ type Fetch struct {
 	Digest string `json:"digest"`
 	Size   int64  `json:"size,omitempty"` // bytes of the model; 0 until the manifest has arrived
 	Left   *Left  `json:"left,omitempty"` // nil when unknown
-	// State is empty in the report of a 0.10.0 node. Read it through View.Copies.
+	// State is empty for a repair, which counts as running. Read it through View.Copies.
 	State CopyState `json:"state,omitempty"`
 	// Reason says why the copy makes no progress. It may contain an engine's or a registry's own error text.
 	Reason string `json:"reason,omitempty"`

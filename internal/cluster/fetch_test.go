@@ -13,7 +13,7 @@ func TestACopyHasTheStateThatItsNodeReports(t *testing.T) {
 	}{
 		"no report":       {Node{}, ""},
 		"another model":   {Node{Fetches: []Fetch{{Name: "other:latest"}}}, ""},
-		"a 0.10.0 node":   {Node{Fetches: []Fetch{half}}, "the copy to mini is running (50 %)"},
+		"a repair":        {Node{Fetches: []Fetch{half}}, "the copy to mini is running (50 %)"},
 		"no progress":     {Node{Fetches: []Fetch{stalled}}, "the copy to mini is being retried: pc is offline"},
 		"a failure":       {Node{FailedFetches: []Fetch{failed}}, "the copy to mini has failed: the disk is full"},
 		"an offline node": {Node{Condition: Dead, Fetches: []Fetch{half}}, "the copy to mini is waiting: mini is offline"},

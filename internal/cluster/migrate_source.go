@@ -7,9 +7,9 @@ import "slices"
 func (d Desired) LacksSource() bool { return d.Source == "" && !d.Stays }
 
 // FindSource returns the source for a model that lacks one: a machine with its original, or else "" for the cluster. It returns false
-// while a node cannot store the result, or may have an original that it has not reported.
+// while a node may have an original that it has not reported, as when its entry is one that 0.10.0 or an earlier release has saved.
 func (v *View) FindSource(desired Desired) (source NodeID, isKnown bool) {
-	if slices.ContainsFunc(v.Nodes, func(n *Node) bool { return n.StateFormat < sourcesFormat }) {
+	if slices.ContainsFunc(v.Nodes, func(n *Node) bool { return n.StateFormat < format14 }) {
 		return "", false
 	}
 

@@ -51,20 +51,6 @@ func TestEndlessSignOutsNeitherGrowTheStateNorReviveASession(t *testing.T) {
 	}
 }
 
-func TestThePreviousReleaseGetsNoAccountsAndNoSignOuts(t *testing.T) {
-	for _, c := range []Command{
-		{CreateKey: &CreateKey{Key: Key{Account: "x"}}},
-		{Restore: &Restore{Users: []UserRights{{Account: "x"}}}},
-	} {
-		if stripped, whole := c.ForPreviousRelease().Format(), c.Format(); stripped != OldestPeerFormat || whole != accountsFormat {
-			t.Errorf("%s: got the formats %d and %d, want %d and %d", c.Kind(), stripped, whole, OldestPeerFormat, accountsFormat)
-		}
-	}
-	if got := signOutOf("key", Session{}, time.Time{}).ForPreviousRelease().Format(); got != accountsFormat {
-		t.Errorf("a sign-out: got the format %d, want %d", got, accountsFormat)
-	}
-}
-
 func TestAUserOfAnEarlierReleaseKeepsTheClustersIDAsTheirAccount(t *testing.T) {
 	at := time.Date(2026, 1, 1, 0, 0, 0, 0, time.UTC)
 	key := func(account string) Command {

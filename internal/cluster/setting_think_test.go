@@ -24,20 +24,3 @@ func TestRemovingAnAliasRemovesOnlyItsOwnDefaultForThinking(t *testing.T) {
 		}
 	}
 }
-
-func TestADefaultForThinkingIsStoredOnlyAfterTheUpgrade(t *testing.T) {
-	alias, think := Setting{Name: "schedule.aliases.voice"}, Setting{Name: "schedule.think.voice"}
-	for name, tc := range map[string]struct {
-		command Command
-		want    int
-	}{
-		"an alias":                {Command{Configure: &Configure{Setting: alias}}, OldestPeerFormat},
-		"a default":               {Command{Configure: &Configure{Setting: think}}, thinkFormat},
-		"a backup with an alias":  {Command{Restore: &Restore{Settings: Settings{alias}}}, OldestPeerFormat},
-		"a backup with a default": {Command{Restore: &Restore{Settings: Settings{alias, think}}}, thinkFormat},
-	} {
-		if got := tc.command.ForPreviousRelease().Format(); got != tc.want {
-			t.Errorf("%s: got the format %d, want %d", name, got, tc.want)
-		}
-	}
-}

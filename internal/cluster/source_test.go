@@ -2,7 +2,6 @@ package cluster
 
 import (
 	"errors"
-	"reflect"
 	"testing"
 	"time"
 
@@ -54,7 +53,7 @@ func TestWhoIsTheSourceOfAModel(t *testing.T) {
 
 func TestAModelOfAnEarlierReleaseGetsItsSourceOnceAllNodesHaveReported(t *testing.T) {
 	isStarting := func(n *Node) { n.Engine.Condition = EngineDown }
-	isOld := func(n *Node) { n.StateFormat = sourcesFormat - 1 }
+	isOld := func(n *Node) { n.StateFormat = format14 - 1 }
 	hasNoEngine := func(n *Node) { n.Engine = nil }
 	for name, tc := range map[string]struct {
 		b       *Node
@@ -66,7 +65,7 @@ func TestAModelOfAnEarlierReleaseGetsItsSourceOnceAllNodesHaveReported(t *testin
 		"an original of another version": {holderOfM("b", 2, withOriginal, withOtherVersion), "", true},
 		"a node without an engine":       {holderOfM("b", 2, withoutModel, hasNoEngine), "", true},
 		"an Ollama that is down":         {holderOfM("b", 2, withoutModel, isStarting), "", false},
-		"a node that runs 0.10.0":        {holderOfM("b", 2, withOriginal, isOld), "", false},
+		"a saved entry of 0.10.0":        {holderOfM("b", 2, withOriginal, isOld), "", false},
 	} {
 		v := NewView("a", start, []*Node{holderOfM("a", 1), tc.b})
 		if got, isKnown := v.FindSource(Desired{Name: "m", Digest: digestOf(0)}); got != tc.want || isKnown != tc.isKnown {
@@ -135,46 +134,6 @@ func TestADeletionCoversNoOriginalAndAUsedReplicaOnlyIfItIsForTheCluster(t *test
 	} {
 		if got := (Desired{Source: tc.source}).DeletionCovers(tc.model); got != tc.want {
 			t.Errorf("source %q, managed %t, used %t: got %t, want %t", tc.source, tc.model.Placed, tc.model.Used, got, tc.want)
-		}
-	}
-}
-
-func TestThePreviousReleaseGetsNoFieldThatItWouldIgnore(t *testing.T) {
-	plain := Desired{Name: "m", Digest: digestOf(0), Replicas: 2}
-	owned := Desired{Name: "m", Digest: digestOf(0), Replicas: 2, Source: "a", Stays: true, Counted: true, Resolved: ref(true)}
-	for name, tc := range map[string]struct{ command, want Command }{
-		"a source":  {Command{Place: &Place{Model: "m", Source: ref(NodeID(""))}}, Command{Place: &Place{Model: "m"}}},
-		"stays":     {Command{Place: &Place{Model: "m", Stays: ref(true)}}, Command{Place: &Place{Model: "m"}}},
-		"a lookup":  {Command{Place: &Place{Model: "m", Resolved: ref(true)}}, Command{Place: &Place{Model: "m"}}},
-		"a count":   {Command{Place: &Place{Model: "m", Counted: true}}, Command{Place: &Place{Model: "m"}}},
-		"a restore": {Command{Restore: &Restore{Models: []Desired{owned}}}, Command{Restore: &Restore{Models: []Desired{plain}}}},
-	} {
-		got := tc.command.ForPreviousRelease()
-		if !reflect.DeepEqual(got, tc.want) || got.Format() != OldestPeerFormat {
-			t.Errorf("%s: got %+v in the format %d, want %+v in the oldest", name, got, got.Format(), tc.want)
-		}
-		if format := tc.command.Format(); format != sourcesFormat {
-			t.Errorf("%s: got the format %d for the caller's own command, want %d", name, format, sourcesFormat)
-		}
-	}
-
-	// Without its source, the deletion would cover the used replicas too.
-	deletion := Command{Forget: &Forget{Model: "m", Source: "a"}}
-	if format := deletion.ForPreviousRelease().Format(); format != sourcesFormat {
-		t.Errorf("got the format %d for a source's deletion, want %d", format, sourcesFormat)
-	}
-}
-
-func TestWhatThePreviousReleaseReportsAsPulledOrCreatedIsAnOriginal(t *testing.T) {
-	for _, tc := range []struct{ reported, want Model }{
-		{Model{Placed: true}, Model{Placed: true}},
-		{Model{Placed: true, Asked: true}, Model{}},
-		{Model{Placed: true, Made: true}, Model{}},
-	} {
-		got := tc.reported
-		got.ReadMarksOfPreviousRelease()
-		if !reflect.DeepEqual(got, tc.want) {
-			t.Errorf("got %+v for %+v, want %+v", got, tc.reported, tc.want)
 		}
 	}
 }

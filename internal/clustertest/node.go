@@ -35,6 +35,8 @@ type Node struct {
 	Machine   machine.System
 	Version   string
 	BeforeRun func(*node.Node) // called between node.Open and Run, if set
+	// StateFormat, if set, is the format that the node reports to the members, as if it ran another release.
+	StateFormat int
 	// OnWakePacket, if set, gives the host a network card for Wake-on-LAN. It gets each packet, even across a partition.
 	OnWakePacket func(from *Node)
 

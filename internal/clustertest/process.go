@@ -49,6 +49,8 @@ func (p *process) start() (*node.Node, error) {
 		Wall:     n.Wall.now,
 		Cards:    n.networkCards(),
 		SendWake: n.sendWake,
+
+		StateFormat: n.StateFormat,
 	}
 	logger := slog.New(n.c.log.handler(n, &p.killed))
 	opened, err := node.OpenOn(p.ctx, host, p.cfg, n.Version, logger)

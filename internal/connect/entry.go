@@ -174,14 +174,6 @@ func (c *Connection) probe(ctx context.Context, url string, timeout time.Duratio
 		c.dropEntry(url)
 		return probeResult{err: removedError(url)}
 	}
-
-	// A node of release 0.10.0 that has no quorum although it reaches all its peers may have been removed from the cluster.
-	if health.Services["consensus"] == api.Down && health.Services["p2p"] == api.OK {
-		_, refusal := c.listNodes(ctx, url)
-		if errors.Is(refusal, errRemoved) {
-			return probeResult{err: refusal}
-		}
-	}
 	return probeResult{url: url, name: plaintext.Line(known.Nodes[i].Name), route: taken, ready: err == nil}
 }
 

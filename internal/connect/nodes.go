@@ -156,13 +156,11 @@ func (c *Connection) updateNodes(ctx context.Context) error {
 // listedNode is a node with the fields that are not saved.
 type listedNode struct {
 	node
-	State  cluster.ServiceState `json:"state"`
-	Leader bool                 `json:"leader"`
-	Left   string               `json:"left"`
+	Leader bool   `json:"leader"`
+	Left   string `json:"left"`
 }
 
-// listNodes returns the members that one node lists. A removed node of release 0.10.0 still accepts the keys that it knew, and lists
-// only itself.
+// listNodes returns the members that one node lists.
 func (c *Connection) listNodes(ctx context.Context, url string) ([]listedNode, error) {
 	var list struct {
 		Nodes []listedNode `json:"nodes"`
@@ -178,7 +176,7 @@ func (c *Connection) listNodes(ctx context.Context, url string) ([]listedNode, e
 		return nil, fmt.Errorf("ask %s for its nodes: %w", url, err)
 	case len(list.Nodes) == 0:
 		return nil, notANode(url)
-	case len(list.Nodes) == 1 && (list.Nodes[0].Left != "" || list.Nodes[0].State == cluster.Removed):
+	case len(list.Nodes) == 1 && list.Nodes[0].Left != "":
 		c.dropEntry(url)
 		return nil, removedError(url)
 	}

@@ -27,7 +27,7 @@ const brokeHeader = "X-Ollamamax-Broke"
 
 const (
 	// slotHeader allows a node to refuse a request if its engine has no free slot. Its value is how many milliseconds the request has
-	// waited, or slotTry if the request is a trial of whether the engine can run one more at once. Older gateways do not send it.
+	// waited, or slotTry if the request is a trial of whether the engine can run one more at once.
 	slotHeader = "X-Ollamamax-Slot"
 	slotTry    = "try"
 	// slotStay claims a wait of an hour, which is so long that no node refuses the request.

@@ -22,7 +22,7 @@ func TestAMemberOfUnknownVersionCountsAsOld(t *testing.T) {
 func TestNoNewKindOfCommandIsAppliedWhileAMemberWouldMissIt(t *testing.T) {
 	// A member that is offline comes back.
 	for _, condition := range []cluster.Condition{cluster.Alive, cluster.Dead} {
-		previous := &cluster.Node{ID: "b", Name: "attic", Version: "0.10.0", StateFormat: cluster.OldestPeerFormat, Condition: condition}
+		previous := &cluster.Node{ID: "b", Name: "attic", Version: "0.11.0", StateFormat: cluster.OldestPeerFormat, Condition: condition}
 		err := checkSupported(cluster.NewView("a", time.Now(), []*cluster.Node{previous}), 0, cluster.OldestPeerFormat+1)
 		if err == nil || !strings.Contains(err.Error(), "attic runs an older version") {
 			t.Errorf("with a member that is %s: got %v, want a refusal that names it", condition, err)

@@ -23,6 +23,8 @@ type Host struct {
 	// Cards are the network cards of a simulated host, and SendWake sends its Wake-on-LAN packets.
 	Cards    []cluster.NetworkCard
 	SendWake func(to []cluster.NetworkCard)
+	// StateFormat makes a simulated node report the format of another release to the members. 0 means cluster.StateFormat.
+	StateFormat int
 }
 
 // ThisHost returns the computer on which this program runs.

@@ -122,9 +122,9 @@ type Node struct {
 	lastView  atomic.Pointer[cluster.View]  // what activateOnChange saw last
 	lastState atomic.Pointer[cluster.State] // likewise
 
-	// Which nodes' Ollamas accept connections from the network: see watchOpenPorts.
-	openPorts      atomic.Pointer[map[cluster.NodeID]bool]
-	portsMayDiffer chan struct{}
+	// Whether this machine's Ollama accepts connections from the network: see watchOpenPort.
+	isPortOpen    atomic.Bool
+	portMayDiffer chan struct{}
 
 	// Sleep and Wake-on-LAN.
 	waker   *wake.Waker

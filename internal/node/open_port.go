@@ -2,7 +2,6 @@ package node
 
 import (
 	"context"
-	"maps"
 	"net"
 	"slices"
 	"sync"
@@ -23,14 +22,14 @@ const (
 	openPortTimeout = time.Second
 )
 
-// watchOpenPorts keeps n.openPorts current until ctx ends. It looks at each new View.
-func (n *Node) watchOpenPorts(ctx context.Context) {
-	var probed map[cluster.NodeID][]string
+// watchOpenPort keeps n.isPortOpen current until ctx ends. It looks at each new View.
+func (n *Node) watchOpenPort(ctx context.Context) {
+	var probed []string
 	var probedAt time.Time
 	for {
 		addresses := n.addressesToProbe()
-		if !maps.EqualFunc(addresses, probed, slices.Equal) || time.Since(probedAt) >= openPortEvery {
-			n.probePorts(ctx, addresses)
+		if !slices.Equal(addresses, probed) || time.Since(probedAt) >= openPortEvery {
+			n.probePort(ctx, addresses)
 			probed = addresses
 			probedAt = time.Now()
 		}
@@ -38,44 +37,34 @@ func (n *Node) watchOpenPorts(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-n.portsMayDiffer:
+		case <-n.portMayDiffer:
 		}
 	}
 }
 
-func (n *Node) probePorts(ctx context.Context, addresses map[cluster.NodeID][]string) {
-	// What is known of a port outlasts a restart of its Ollama, during which there is nothing to probe.
-	isOpen := map[cluster.NodeID]bool{n.id: n.isPortOpen(n.id)}
-	for id, ofNode := range addresses {
-		isOpen[id] = n.acceptsAtAny(ctx, ofNode)
+func (n *Node) probePort(ctx context.Context, addresses []string) {
+	// What is known of the port outlasts a restart of Ollama, during which there is nothing to probe.
+	if len(addresses) == 0 {
+		return
 	}
-	if before := n.openPorts.Swap(&isOpen); before == nil || !maps.Equal(*before, isOpen) {
+
+	isOpen := n.acceptsAtAny(ctx, addresses)
+	if wasOpen := n.isPortOpen.Swap(isOpen); wasOpen != isOpen {
 		n.invalidateView()
 	}
 }
 
-// addressesToProbe returns the network addresses of this machine's running Ollama. It adds those of the members that run 0.10.0, because
-// these do not report whether their port is open.
-func (n *Node) addressesToProbe() map[cluster.NodeID][]string {
-	v := n.View()
-	addresses := map[cluster.NodeID][]string{}
-	for _, other := range v.Nodes {
-		if other.KnowsDevices() || other.Condition == cluster.Dead {
-			continue
-		}
-		if host := cluster.HostOf(other.P2PAddrs); host != "" {
-			addresses[other.ID] = []string{net.JoinHostPort(host, netx.OllamaPort)}
-		}
-	}
-
-	engine := v.SelfNode().Engine
+// addressesToProbe returns the network addresses of this machine's running Ollama.
+func (n *Node) addressesToProbe() (addresses []string) {
+	engine := n.View().SelfNode().Engine
 	isOnThisMachine := engine != nil && engine.Site != nil && engine.Site.Machine != ""
 	if !isOnThisMachine || engine.Condition != cluster.EngineReady {
-		return addresses
+		return nil
 	}
+
 	for _, a := range hostaddr.All(n.computer.Network) {
 		if a.Kind == hostaddr.LAN || a.Kind == hostaddr.Tunnel {
-			addresses[n.id] = append(addresses[n.id], net.JoinHostPort(a.Addr().String(), engine.Site.Port))
+			addresses = append(addresses, net.JoinHostPort(a.Addr().String(), engine.Site.Port))
 		}
 	}
 	return addresses
@@ -97,19 +86,13 @@ func (n *Node) acceptsAtAny(ctx context.Context, addresses []string) bool {
 	return accepts.Load()
 }
 
-// isPortOpen returns what watchOpenPorts has last found for a node.
-func (n *Node) isPortOpen(id cluster.NodeID) bool {
-	isOpen := n.openPorts.Load()
-	return isOpen != nil && (*isOpen)[id]
-}
-
 // describeDevices adds whether devices reach this machine, and whether its owner shares its models with those of other machines.
 func (n *Node) describeDevices(self *cluster.Node) {
 	taken := config.Config{API: config.API{Listen: n.cfg.API.OllamaListen}}
 	switch {
 	case taken.API.Listen != "" && !taken.LoopbackOnly():
 		self.OpenPort = cluster.PortOpenByNode
-	case n.isPortOpen(n.id):
+	case n.isPortOpen.Load():
 		self.OpenPort = cluster.PortOpenDirect
 	}
 
@@ -118,14 +101,5 @@ func (n *Node) describeDevices(self *cluster.Node) {
 		self.Sharing = cluster.Shared
 	case cfg.Sources[config.ShareSetting] != "":
 		self.Sharing = cluster.NotShared
-	}
-}
-
-// markOpenPorts adds the open ports of the members that run 0.10.0 to a new View. In doubt, such a node has taken its port over.
-func (n *Node) markOpenPorts(nodes []*cluster.Node) {
-	for _, other := range nodes {
-		if !other.KnowsDevices() && n.isPortOpen(other.ID) {
-			other.OpenPort = cluster.PortOpenByNode
-		}
 	}
 }

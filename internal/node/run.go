@@ -146,7 +146,7 @@ func (n *Node) start(ctx context.Context, group *errgroup.Group) {
 		n.persistSpeeds,
 		n.reportDemand,
 		n.watchCache,
-		n.watchOpenPorts,
+		n.watchOpenPort,
 		n.survey.Run,
 		n.settings.Run,
 		n.webhook.Run,

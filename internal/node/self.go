@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"path/filepath"
 	"slices"
@@ -18,7 +19,7 @@ import (
 // newView returns the builder of the View, the immutable snapshot of the cluster from which all decisions are made.
 func (n *Node) newView() *view.Builder {
 	n.viewChanged = make(chan struct{}, 1)
-	n.portsMayDiffer = make(chan struct{}, 1)
+	n.portMayDiffer = make(chan struct{}, 1)
 	return view.New(view.Deps{
 		Log:    n.log,
 		Folder: filepath.Join(n.cfg.Node.DataDir, datadir.Peers),
@@ -27,10 +28,7 @@ func (n *Node) newView() *view.Builder {
 		Judge:  n.health.Judge,
 		Risk:   n.risk,
 		Ask:    n.askForHearsay,
-		Mark: func(nodes []*cluster.Node) {
-			n.waker.Mark(nodes)
-			n.markOpenPorts(nodes)
-		},
+		Mark:   n.waker.Mark,
 		Agreed: func() (*cluster.State, view.Agreement) {
 			agreed := n.member.RaftStatus()
 			return n.member.State(), view.Agreement{
@@ -53,7 +51,7 @@ func (n *Node) viewPublished(urgent bool) {
 	n.activateOnChange()
 
 	periodic.Wake(n.viewChanged)
-	periodic.Wake(n.portsMayDiffer)
+	periodic.Wake(n.portMayDiffer)
 	n.promptCache.Notify()
 	n.presence.Notify()
 	n.settings.Notify()
@@ -83,7 +81,7 @@ func (n *Node) describeSelf() *cluster.Node {
 		APIAddr:      hostaddr.OnNetwork(n.computer.Network, n.Addr()),
 		VPNAddrs:     hostaddr.InVPNs(hostaddr.All(n.computer.Network), n.Addr()),
 		APITLS:       n.cfg.API.TLS.On(),
-		StateFormat:  cluster.StateFormat,
+		StateFormat:  cmp.Or(n.computer.StateFormat, cluster.StateFormat),
 		Incarnation:  n.member.Incarnation(),
 		Left:         n.member.Left(),
 		P2PAddrs:     n.member.Addrs(),

@@ -33,6 +33,7 @@ func (b *Builder) read(id cluster.NodeID) (last saved) {
 		b.deps.Log.Warn("cannot read a peer's saved model list", "peer", id, "err", err)
 		return saved{}
 	}
+	migrateOriginals(&last.Node)
 	return last
 }
 
