@@ -43,12 +43,12 @@ type sessionClaims struct {
 	Began     int64  `json:"auth_time,omitempty"`
 }
 
-// session returns the sign-in to which the claims belong. 0.10.0 names none, so each of its tokens and cookies begins one of its own.
+// session returns the sign-in to which the claims belong.
 func (c sessionClaims) session() cluster.Session {
-	if c.SessionID != "" {
-		return cluster.Session{ID: c.SessionID, Began: c.Began}
+	if c.SessionID == "" {
+		return c.unnamedSession()
 	}
-	return cluster.Session{ID: cluster.KeyID(cluster.HashSecret(fmt.Sprint(c.Issuer, c.Audience, c.ExpiresAt.Unix())))}
+	return cluster.Session{ID: c.SessionID, Began: c.Began}
 }
 
 // Issue returns a token of an identified caller's session, and when it expires.

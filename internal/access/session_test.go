@@ -123,7 +123,7 @@ func TestTheCookieOnlyRenewsSessions(t *testing.T) {
 	})
 }
 
-func TestACookieOfThePreviousReleaseEndsWithTheSessionThatItHasRenewed(t *testing.T) {
+func TestACookieOfAnEarlierReleaseEndsWithTheSessionThatItHasRenewed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := newUsers(t, GuardConfig{})
 		caller, err := p.guard.identifyBearer(p.key(t, "alice", cluster.RoleUser))

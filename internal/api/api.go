@@ -19,7 +19,7 @@ type Error struct {
 	Hint    string `json:"hint"`    // what to do
 	Origin  string `json:"origin"`  // the node that reports the error
 
-	LastReplicas *LastReplicas `json:"last_replicas,omitempty"` // only with CodeLastCopy; nodes of 0.10.0 leave it out
+	LastReplicas *LastReplicas `json:"last_replicas,omitempty"` // only with CodeLastCopy
 }
 
 // LastReplicas are the models that only one node can serve.

@@ -15,8 +15,7 @@ import (
 // the follower to wait a second longer. Votes and log entries always need real responses. Raft's VerifyLeader would count a repeated
 // response, so use Barrier instead.
 //
-// The signals use two fields that Raft ignores in a heartbeat: the request's Leader is restMark, and the response's
-// NoRetryBackoff says that the follower knows this mark. Only a leader of 0.10.0 reads that, and does not rest without it.
+// The signal uses a field that Raft ignores in a heartbeat: the request's Leader is restMark.
 
 const (
 	// restAfter is how long nothing must have happened before a leader rests.
@@ -108,7 +107,7 @@ func (s interruptingStore) StoreLogs(logs []*raft.Log) error {
 	return s.store.StoreLogs(logs)
 }
 
-// SetHeartbeatHandler wraps Raft's handler, so that a follower notices restMark, and tells its leader that it knows the mark.
+// SetHeartbeatHandler wraps Raft's handler, so that a follower notices restMark.
 func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 	t.NetworkTransport.SetHeartbeatHandler(func(rpc raft.RPC) {
 		// Raft's handler responds before it returns, unless Raft has stopped.
@@ -121,7 +120,6 @@ func (t *transport) SetHeartbeatHandler(handle func(raft.RPC)) {
 		response := <-responses
 		req, _ := rpc.Command.(*raft.AppendEntriesRequest)
 		if resp, ok := response.Response.(*raft.AppendEntriesResponse); ok && resp.Success {
-			resp.NoRetryBackoff = true
 			t.rest.noteHeartbeat(string(*markOf(req)) == restMark)
 		}
 		rpc.RespChan <- response

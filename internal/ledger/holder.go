@@ -41,7 +41,7 @@ func (l *Ledger) holders(c cluster.Caller, address string) (all []holder) {
 }
 
 // keyAccounts returns the accounts that a key's limits apply to. That of its first id has the use before any rotation too. That of its
-// present id is the one in which nodes of 0.10.0 count.
+// present id has the counts that 0.10.0 has stored, and a node of 0.11.0 looks up running responses there.
 func keyAccounts(id, firstID string) []string {
 	if firstID == "" {
 		return []string{keyPrefix + id}

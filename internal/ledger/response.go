@@ -29,13 +29,9 @@ func (r *Response) Begin(ctx context.Context, c cluster.Caller, address string) 
 	holders := l.holders(c, address)
 
 	// A handover first asks whether a node is lost. A caller without limits is spared that delay.
-	limited := slices.IndexFunc(holders, holder.hasLimits)
-	if limited < 0 {
+	if !slices.ContainsFunc(holders, holder.hasLimits) {
 		return l.Begin(ctx, c, address)
 	}
-
-	// Responses are looked up in the first account, and 0.10.0 records them only in accounts with limits.
-	holders[0], holders[limited] = holders[limited], holders[0]
 	r.holders = holders
 
 	sum := sha256.Sum256([]byte(c.Key + " " + r.name))

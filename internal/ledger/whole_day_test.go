@@ -80,8 +80,7 @@ func TestTheMeterReadsWhatTheRefusalReads(t *testing.T) {
 	})
 }
 
-// 0.10.0 knows a rotated key only by its present id.
-func TestARotatedKeySharesItsQuotaWithThePreviousRelease(t *testing.T) {
+func TestARotatedKeyAlsoCountsUnderItsPresentID(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		l, rotated := open(t, t.TempDir(), Config{}), limited("2/d")
 		rotated.FirstKey = "first"
@@ -90,7 +89,7 @@ func TestARotatedKeySharesItsQuotaWithThePreviousRelease(t *testing.T) {
 			t.Errorf("the other nodes are told of %d requests, want 1", got)
 		}
 
-		l.Receive("old", map[string]Counts{"key k": {Day: dayOf(time.Now()), Requests: 1}})
+		l.Receive("other", map[string]Counts{"key k": {Day: dayOf(time.Now()), Requests: 1}})
 		if send(t, l, rotated) {
 			t.Error("got a third prompt, want a refusal")
 		}

@@ -1,7 +1,6 @@
 package models
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -37,7 +36,7 @@ func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 		Node:     node.Name,
 		Model:    t.Model,
 		Digest:   t.Digest,
-		State:    string(cmp.Or(t.State, cluster.CopyRunning)),
+		State:    string(t.State),
 		Reason:   t.Reason,
 		Size:     t.Size,
 		Have:     t.Have,
@@ -45,9 +44,6 @@ func (m *Models) wireTransfer(node *cluster.Node, t Transfer) api.Transfer {
 		Upstream: t.Upstream,
 		Since:    t.Since,
 		Sources:  []api.TransferSource{},
-	}
-	if t.Waiting && t.State == "" {
-		wire.State = api.TransferWaiting
 	}
 	if t.ETA > 0 {
 		wire.ETA = t.ETA.Round(100 * time.Millisecond).String()

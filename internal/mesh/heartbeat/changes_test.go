@@ -63,10 +63,3 @@ func TestChangesThatAreCutOrTooLargeAreAnError(t *testing.T) {
 		}
 	}
 }
-
-func TestEveryHeartbeatAsksThePreviousReleaseForChanges(t *testing.T) {
-	// The flags are the last byte of a heartbeat without slots.
-	if data := (beat{boot: 1, seq: 1}).append(nil); data[len(data)-1]&flagTakesChanges == 0 {
-		t.Errorf("got the heartbeat %x, want flagTakesChanges in it", data)
-	}
-}
