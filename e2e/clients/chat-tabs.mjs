@@ -109,40 +109,6 @@ await runTable({
     }
   },
 
-  async 'a response that a tab of 0.10.0 writes stays one response'(tab) {
-    await tab.exchange('Begin', 'Yes.')
-    await expect.poll(() => storedChat(tab)).toContain('first token after')
-
-    for (const [text, foot] of [['Once', 'Running'], ['Once upon a time.', 'Running'], ['Once upon a time.', 'Ended']]) {
-      await compute(tab.page, async ([text, foot]) => {
-        const { readChat, saveChat } = await import('./chat-store.js'), { chatOwner } = await import('./chat.js')
-        const chat = await readChat(chatOwner(), sessionStorage.openChat)
-        chat.turns[1] = { question: 'Story', pictures: [], answer: { text, thoughts: '', node: 'studio', seams: [], foot } }
-        await saveChat(chat, () => {})
-        new BroadcastChannel('ollamamax-chats').postMessage('saved')
-      }, [text, foot])
-      await expect(tab.answer).toContainText(text)
-      await expect(tab.foot).toHaveText(foot)
-    }
-    await expect(tab.page.locator('.versions')).toHaveCount(0)
-  },
-
-  async 'a chat that a tab of 0.10.0 deletes is closed'(tab) {
-    await tab.exchange('Secret', 'Kept.')
-    await expect.poll(() => storedChat(tab)).toContain('first token after')
-
-    await compute(tab.page, async () => {
-      const opening = indexedDB.open('ollamamax-chats', 1), stores = ['entries', 'chats']
-      await new Promise((resolve) => { opening.onsuccess = resolve })
-      const t = opening.result.transaction(stores, 'readwrite')
-      for (const store of stores) t.objectStore(store).clear()
-      await new Promise((resolve) => { t.oncomplete = resolve })
-      new BroadcastChannel('ollamamax-chats').postMessage('deleted')
-    })
-    await expect(tab.toast).toHaveText('This chat was deleted in another tab.')
-    await expect(tab.answer).toHaveCount(0)
-  },
-
   async 'a chat of 0.10.0 opens whole, with its unsaved changes'(first) {
     await compute(first.page, async () => {
       const common = { id: 'old', owner: (await import('./chat.js')).chatOwner(), model: 'sees', saved: 1 }

@@ -29,7 +29,7 @@ const isOrAre = names => names.length === 1 ? 'is' : 'are';
 /** Returns a clause such as "pc and tower are away". @type {(names: string[], state: string) => string} */
 export const clause = (names, state) => `${listOf(names)} ${isOrAre(names)} ${state}`;
 
-/** A node of release 0.10.0 does not say whether a model is available. @type {(m: Model) => boolean} */
+/** @type {(m: Model) => boolean} */
 export const isUnavailable = m => m.available === false && holders(m).length > 0;
 
 /** Whether the model is available although none of its replicas serves. @type {(m: Model) => boolean} */

@@ -33,7 +33,6 @@ const recovered = rescuedChats().then(chats => chats.forEach(adopt), () => { /* 
 
 otherTabs.onmessage = ({ data }) => {
   for (const chat of known) if (data.deleted?.includes(chat.id)) deletedElsewhere(chat);
-  if (data === 'deleted') known.forEach(checkStillStored); // a tab of 0.10.0 names no IDs
   keeper.dispatchEvent(new Event('elsewhere'));
 };
 
@@ -151,12 +150,6 @@ function takeIn(chat, stored) {
 function deletedElsewhere(chat) {
   forget(chat);
   keeper.dispatchEvent(new CustomEvent('deleted', { detail: chat }));
-}
-
-/** @param {Chat} chat */
-async function checkStillStored(chat) {
-  const wasStored = chat.saved > 0 && chat.turns.length > 0;
-  if (wasStored && await readChat(chat.owner, chat.id).catch(() => null) === undefined) deletedElsewhere(chat);
 }
 
 /** Returns whether every unsaved change has a copy. */

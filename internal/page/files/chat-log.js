@@ -46,7 +46,7 @@ export class Log {
     const writing = responses.get(chat);
     for (const shown of this.#shown) {
       const { answer } = shown.turn, isWritten = answer === writing?.answer;
-      const state = [answer.revision, answer.text.length, answer.foot, isWritten].join(); // 0.10.0 counts no revisions
+      const state = [answer.revision, answer.text.length, answer.foot, isWritten].join(); // responses stored by 0.10.0 have no revision
       if (isWritten) shown.view.draw(writing.status(), writing.hasLostNode());
       else if (state !== shown.drawn) shown.view.draw();
       shown.drawn = state;

@@ -12,7 +12,7 @@ import { addsNothing, versionsAt } from './chat-versions.js';
 /** Identifies a picture in a few characters. @type {(picture: string) => string} */
 export const reference = picture => `${picture.length} ${picture.slice(picture.length / 2, picture.length / 2 + 64)}`;
 
-/** Up to 0.10.0, turns had no ID. A tab of that release may still be writing the response. @type {(turn: Turn) => string} */
+/** Turns that were stored up to 0.10.0 have no ID. @type {(turn: Turn) => string} */
 const idOf = ({ id, question }) => id ?? JSON.stringify(question);
 
 /** Returns the parts of a chat that a user can replace. Turns and responses only grow. @param {Chat} chat */
@@ -102,7 +102,10 @@ function mergeTurn(ours, other, choose) {
   return { ...ours, edit: choose(ours.edit, other.edit, joinTexts) };
 }
 
-/** Up to 0.10.0, responses had no revision, so the stored one counts unless ours continues it. @type {(stored: Turn, ours: Turn) => boolean} */
+/**
+ * A response that was stored or rescued up to 0.10.0 has no revision, so the stored one counts unless ours continues it.
+ * @type {(stored: Turn, ours: Turn) => boolean}
+ */
 function isNewer({ id, answer: stored }, { answer: ours }) {
   if (id) return (stored.revision ?? 0) > (ours.revision ?? 0);
   return stored.text === ours.text || !ours.text.startsWith(stored.text);

@@ -79,7 +79,7 @@ export function chat() {
 /** Says why closing the page would lose text, or ''. */
 export const unsavedWarning = () => whyUnsaved(open.owner);
 
-/** Returns the owner under which chats are stored. The machine's owner has no account, and a node of 0.10.0 names none. */
+/** Returns the owner under which chats are stored. The machine's owner has no account. */
 export const chatOwner = () => JSON.stringify([me.account || /** @type {any} */ (now).nodes.cluster_id, me.user]);
 
 /** Updates the chat after new data. */

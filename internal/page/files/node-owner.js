@@ -22,8 +22,7 @@ const save = (name, value) => call('PATCH', '/api/v1/config', { name, value });
 
 /** @type {(n: Machine, row: Row) => HTMLElement[]} */
 export function ownerRows(n, row) {
-  const isTooOld = n.disk_reserve === undefined;
-  if (isTooOld || isSingleNode()) return [];
+  if (isSingleNode()) return [];
 
   /** @type {(setting: typeof manual, summary: string, value: unknown, control: HTMLElement) => HTMLElement} */
   const ownerRow = ({ path, label }, summary, value, control) => {

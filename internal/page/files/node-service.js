@@ -57,12 +57,10 @@ async function depart(n, verb, onDeparted) {
       });
     }
     if (problem.code === 'no_quorum' && verb === 'remove') return explainRecovery();
-    if (problem.code !== 'last_copy') throw problem;
+    if (!problem.lastReplicas) throw problem;
 
-    // A node of release 0.10.0 does not list the models.
-    const last = problem.lastReplicas ?? { models: [], size: 0, offline: dead(n) };
     const running = begun.get(n.id);
-    showDeparture(running && running.stage !== 'failed' ? running : new Departure(n, verb, last, onDeparted));
+    showDeparture(running && running.stage !== 'failed' ? running : new Departure(n, verb, problem.lastReplicas, onDeparted));
   }
 }
 

@@ -115,8 +115,7 @@ export function invite(restored) {
     fields: [nameField('For example, alice.', restored?.name), choice('The API key expires', 'expires', lifetimes), addressField(),
       invitedRightsFields(restored?.role ?? 'user')],
     warn: values => checkRights(usual, values),
-    // An empty box is sent even where it is the default, because the page may have failed over to a node of 0.10.0.
-    run: values => sendInvitation(values, { ...newKeyRequest(defaults(values), values), ...!restored && !values.cloud && { no_reserve: true } }),
+    run: values => sendInvitation(values, newKeyRequest(defaults(values), values)),
   });
 }
 

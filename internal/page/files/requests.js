@@ -216,7 +216,6 @@ function requestsWithGain(gain) {
   const heading = h('div', { class: 'head' },
     h('div', {}, h('p', { class: 'crumb' }, h('a', { href: '#/requests' }, 'All requests')), h('h1', {}, gainTitles.get(gain))));
   if (!history.value) return [heading, gaps(history)];
-  if (!history.value.gains) return [heading, h('p', { class: 'dim' }, 'This node needs an upgrade to list these requests.')];
 
   const { total, entries } = history.value;
   const list = finished([], entries.slice(0, shown));
