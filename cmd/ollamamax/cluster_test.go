@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
@@ -41,6 +43,7 @@ func askNode(t *testing.T, n *clustertest.Node, args ...string) (status int, out
 }
 
 // command is askNode for a line of words. The command must end with this status, and print all the parts. It returns the output.
+// A part is a datum, such as a model, a node or a flag. Sentences belong in a transcript.
 func command(t *testing.T, n *clustertest.Node, line string, want int, parts ...string) string {
 	t.Helper()
 	status, output := askNode(t, n, strings.Fields(line)...)
@@ -48,6 +51,17 @@ func command(t *testing.T, n *clustertest.Node, line string, want int, parts ...
 		t.Fatalf("%s on %s: status %d, want %d and %q:\n%.2000s", line, n.Name, status, want, parts, output)
 	}
 	return output
+}
+
+// wantField runs a command with --json. The command must succeed, and print this value at the gjson path.
+func wantField(t *testing.T, n *clustertest.Node, line, path, want string) {
+	t.Helper()
+	output := command(t, n, line+" --json", 0, "{")
+
+	// Standard error may have printed progress before the JSON.
+	if got := gjson.Get(output[strings.Index(output, "{"):], path).String(); got != want {
+		t.Fatalf("%s on %s: got %q at %s, want %q:\n%.2000s", line, n.Name, got, path, want, output)
+	}
 }
 
 // wantStatus fails the test unless the response has this status, and contains all the parts.
