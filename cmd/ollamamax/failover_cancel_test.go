@@ -1,7 +1,6 @@
 package main
 
 import (
-	"strings"
 	"testing"
 	"time"
 
@@ -55,10 +54,9 @@ func TestACopyThatIsCancelledWhileItsTargetIsOffStaysStopped(t *testing.T) {
 
 func TestACancelledCopyIsOfferedAgain(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		l.beginOfferedCopy("library")
-		command(l.t, l.a, "cancel library", 0, "Stopped copying library to b")
-		if got := command(l.t, l.a, "failover", 0); !strings.Contains(got, "from a to b") {
-			l.t.Errorf("got\n%s\nwant the offer again", got)
-		}
+		tr.run(l.a, "cancel library", 0)
+		tr.run(l.a, "failover", 0)
 	}, slowCopies, manualC())
 }

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"io"
 	"net/http"
 	"strings"
@@ -28,8 +29,9 @@ func TestAModelThatIsLeftOutAtAJoinStaysOnItsNode(t *testing.T) {
 		for _, c := range offer.Copies {
 			answers += map[string]string{"large:latest": "n\n", "small:latest": "y\n"}[c.Model]
 		}
-		wantParts(t, l.endsJoin(l.b, answers), "The copies take 1.0 MB on the disk of b.", "Choose some of them?",
-			"The next copy takes 500 kB on the disk of b.\nCopy large:latest?", "Copying 1 model (500 kB)")
+		tr := newTranscript(t)
+		tr.mask(`(large|small):latest`, "MODEL") // the times of their files decide the order of the models
+		tr.add("# a join at which one of two models is chosen", l.endsJoin(l.b, answers))
 		l.want("small", small, small, "")
 		l.want("large", large, "", "")
 
@@ -43,16 +45,18 @@ func TestAModelThatIsLeftOutAtAJoinStaysOnItsNode(t *testing.T) {
 func TestAScriptLeavesModelsOutOfFailover(t *testing.T) {
 	simulateFailover(t, func(l *library) {
 		t := l.t
+		tr := newTranscript(t)
 		private := l.addAsUser(l.a, "private", 1)
 		small := l.addAsUser(l.a, "small", 2)
 		ofManualNode := l.addAsUser(l.c, "manual", 3)
 		l.AwaitSettled()
 
-		command(t, l.b, "failover --yes --except manual,privat", exitUsage, "privat:latest", "nothing was changed")
-		command(t, l.b, "status", 0, "Models without failover: 3.")
+		tr.run(l.b, "failover --yes --except manual,privat", exitUsage)
+		wantField(t, l.b, "status", "without_failover", "3")
 
 		const line = "failover --yes --except Private,manual"
-		command(t, l.b, line, 0, "Copying 1 model (500 kB)", "--except names it")
+		tr.mask(`(manual|private):latest`, "MODEL") // the times of their files decide the order of the models
+		tr.run(l.b, line, 0, "manual:latest", "private:latest")
 		l.want("small", small, small, "")
 		command(t, l.b, line, 0)
 		l.want("private", private, "", "")
@@ -86,6 +90,7 @@ func TestAnUnfinishedChoiceAgreesToNothing(t *testing.T) {
 		{Model: "two", From: "b", To: "a", Size: 1e9},
 		{Model: "three", From: "a", To: "b", Size: 3e9},
 	}}
+	tr := newTranscript(t)
 	for _, answers := range []string{"", "n\n", "n\nn\n", "n\ny\n", "n\ny\ny\nn\n"} {
 		synctest.Test(t, func(t *testing.T) {
 			silence, keyboard := io.Pipe()
@@ -98,7 +103,7 @@ func TestAnUnfinishedChoiceAgreesToNothing(t *testing.T) {
 			if len(dialog.agreedCopies(t.Context(), offer)) > 0 || time.Since(began) > answerTimeout {
 				t.Errorf("after %q, got\n%s\nwant a no after at most one timeout", answers, &out)
 			}
-			wantParts(t, out.String(), "The copies take 1.0 GB on the disk of a, and 5.0 GB on the disk of b.")
+			tr.add(fmt.Sprintf("# the answers %q, and then silence", answers), out.String())
 		})
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"testing/iotest"
@@ -79,32 +80,37 @@ func TestReplicateNeedsAJoin(t *testing.T) {
 func TestOnlyAYesAtAJoinCopiesTheModels(t *testing.T) {
 	simulateFailover(t, func(l *library) {
 		t := l.t
+		tr := newTranscript(t)
 		if got := l.endsJoin(l.b, "y\n"); got != "" {
 			t.Errorf("without models, got %q, want no question", got)
 		}
-		command(t, l.a, "failover", 0, "nothing to copy")
+		tr.run(l.a, "failover", 0)
 
 		mine := l.addAsUser(l.a, "mine", 1)
 		ofA, ofB := l.addAsUser(l.a, "twin", 2), l.addAsUser(l.b, "twin", 3)
 		l.AwaitSettled()
-		command(t, l.c, "status", 0, "Models without failover: 2.")
-		command(t, l.c, "failover", 0, "from a to b", "Nothing was copied")
-		for _, answer := range []string{"\n", "n\n", "sure\n", ""} {
-			wantParts(t, l.endsJoin(l.b, answer), "mine:latest  500 kB  from a to b", "Copy 1 model (500 kB)?", "`ollamamax failover`")
+		tr.grep(l.c, "status", 0, "ollamamax failover")
+		tr.run(l.c, "failover", 0)
+		declined := l.endsJoin(l.b, "n\n")
+		tr.add("# a join with the answer n", declined)
+		for _, answer := range []string{"\n", "sure\n", ""} {
+			if got := l.endsJoin(l.b, answer); !slices.Equal(strings.Fields(got), strings.Fields(declined)) {
+				t.Errorf("after %q, got\n%s\nwant the same as after a no:\n%s", answer, got, declined)
+			}
 		}
 		l.want("mine", mine, "", "")
 
-		wantParts(t, l.endsJoin(l.b, "y\n"), "have different models with this name", "`ollamamax transfers`", "`ollamamax cancel MODEL`")
+		tr.add("# a join with the answer y", l.endsJoin(l.b, "y\n"))
 		l.want("mine", mine, mine, "")
 		l.want("twin", ofA, ofB, "")
-		command(t, l.c, "status", 0, "Models without failover: 1.")
+		wantField(t, l.c, "status", "without_failover", "1")
 	})
 }
 
 // A repeated join restarts the node, which then knows the other nodes' models from its files before it has heard from them.
 func TestAJoinWaitsForANodeThatItHasNotHeardFromYet(t *testing.T) {
 	simulateFailover(t, func(l *library) {
-		l.addAsUser(l.a, "mine", 1)
+		mine := l.addAsUser(l.a, "mine", 1)
 		l.AwaitSettled()
 
 		l.b.Stop()
@@ -113,7 +119,8 @@ func TestAJoinWaitsForANodeThatItHasNotHeardFromYet(t *testing.T) {
 		l.Await("b's own engine is ready", func() bool { return l.b.Sees("b").Engine.Condition == cluster.EngineReady })
 		time.AfterFunc(500*time.Millisecond, l.Heal)
 
-		wantParts(l.t, l.endsJoin(l.b, "y\n"), "Copying 1 model")
+		l.endsJoin(l.b, "y\n")
+		l.want("mine", mine, mine, "")
 	})
 }
 
@@ -152,13 +159,14 @@ func TestACopyForFailoverFollowsTheMachineThatHasTheOriginal(t *testing.T) {
 func TestFailoverCopiesOnlyWhatTheUserHasAgreedTo(t *testing.T) {
 	simulateFailover(t, func(l *library) {
 		t := l.t
+		tr := newTranscript(t)
 		agreed, other := l.addAsUser(l.a, "agreed", 1), l.addAsUser(l.a, "other", 2)
 		l.addAsUser(l.a, "misplaced", 3)
 		l.AwaitSettled()
 
-		wantStatus(t, l.b.Ask("POST", failoverPath, `{}`), 400, "names no copies")
+		tr.response("a request without copies", l.b.Ask("POST", failoverPath, `{}`), 400)
 		const request = `{"copies":{"agreed":"b","misplaced":"c","gone":"b"}}`
-		wantStatus(t, l.b.Ask("POST", failoverPath, request), 200, `"to":"b"`, cluster.ManualOnly[:20], "it was deleted")
+		tr.response("the request "+request, l.b.Ask("POST", failoverPath, request), 200)
 		wantStatus(t, l.b.Ask("POST", failoverPath, request), 200, `"copies":[]`)
 		l.want("agreed", agreed, agreed, "")
 		l.want("other", other, "", "")
@@ -181,7 +189,10 @@ func TestTwoHundredModelsAreCopiedAFewAtATime(t *testing.T) {
 		l.AwaitSettled()
 
 		began := time.Now()
-		wantParts(l.t, l.endsJoin(l.b, "y\n"), "model198:latest", "Copy 200 models", "Copying 200 models")
+		// The question and the confirmation both give the number of models.
+		if said := l.endsJoin(l.b, "y\n"); !strings.Contains(said, "model198:latest") || strings.Count(said, " 200 ") != 2 {
+			l.t.Errorf("got\n%s\nwant all %d models offered and copied", said, count)
+		}
 		if took := time.Since(began); took > clientTimeout/2 {
 			l.t.Errorf("the answer took %v, want it well within the command's timeout of %v", took, clientTimeout)
 		}

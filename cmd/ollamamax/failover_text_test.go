@@ -16,9 +16,7 @@ func TestAnOfferListsNamesWithTheSameWeightsTogether(t *testing.T) {
 		{Model: "tuned", From: "a", To: "b", Size: 292, ModelSize: 145e6, SharesWith: "base"},
 	}})
 
-	if got := out.String(); !strings.Contains(got, "base, tuned  145 MB") || strings.Contains(got, "292") {
-		t.Errorf("got %q, want one line with both names and the size of the weights", got)
-	}
+	wantOutput(t, "failover-shared-weights", out.String())
 }
 
 func TestAFailedCopyIsShownWithItsReason(t *testing.T) {
@@ -36,9 +34,10 @@ func TestAFailedCopyIsShownWithItsReason(t *testing.T) {
 	out.Reset()
 	w := tabwriter.NewWriter(&out, 0, 0, 2, ' ', 0)
 	printTransfers(w, api.Transfers{Transfers: []api.Transfer{{Model: "m", Node: "b", State: api.TransferFailed, Reason: reason}}})
-	if err := w.Flush(); err != nil || !strings.Contains(out.String(), "m on b (failed): "+reason) {
-		t.Errorf("transfers says %q and %v, want the state and the reason", out.String(), err)
+	if err := w.Flush(); err != nil {
+		t.Fatal(err)
 	}
+	wantOutput(t, "transfers-failed", out.String())
 
 	if got := doctor.DiagnoseCopies(status.Copies); len(got) != 1 || got[0].Warning || !strings.Contains(got[0].What, reason) {
 		t.Errorf("doctor finds %+v, want one problem with the reason", got)

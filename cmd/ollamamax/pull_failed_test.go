@@ -40,11 +40,7 @@ func TestAFailedPullFromTheWebUIIsShownAsAFault(t *testing.T) {
 				l.Registry().Set(registrytest.Faults{Lie: true})
 				wantStatus(l.t, l.c.Ask("POST", "/api/v1/models/m/download", `{}`), http.StatusAccepted)
 				l.Await("the fault", isShown)
-				for _, part := range []string{"The pull of m", "does not match", "`ollamamax pull m"} {
-					if !strings.Contains(open[0].Raw, part) {
-						l.t.Errorf("the fault lacks %q: %s", part, open[0].Raw)
-					}
-				}
+				wantParts(l.t, open[0].Raw, "digest", "`ollamamax pull m")
 				end(l)
 				l.Await("the end of the fault", func() bool { return !isShown() })
 			})

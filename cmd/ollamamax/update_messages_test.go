@@ -23,35 +23,24 @@ func TestLongReasonsStandBelowTheTableOfUpdates(t *testing.T) {
 			{Node: "pc", Why: "it is off", NeedsConfirmation: true}, {Node: "nas", Why: "it is old"},
 		}},
 	})
-	const want = `MODEL  STATE    DOWNLOAD  NOTES
-a:1    failed   -         see below
-b:1    skipped  -         it is an alias
-c:1    updated  0 B       outdated on pc (original), nas
-
-a:1: a long error
-c:1 on nas: it is old
-`
-	if out.String() != want {
-		t.Errorf("got\n%swant\n%s", &out, want)
-	}
+	wantOutput(t, "update-long-reasons", out.String())
 }
 
 func TestCommandsKnowAnAlias(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		n := c.Start(1)[0]
 		command(t, n, "config set schedule.aliases.chat m", 0)
 		time.Sleep(10 * time.Second)
 		for _, line := range []string{"rm chat", "rm chat:latest", "rm chat --everywhere --yes"} {
-			command(t, n, line, 1, "is an alias", "`ollamamax config unset schedule.aliases.chat")
+			tr.run(n, line, 1)
 		}
 		wantStatus(t, n.Ask("DELETE", "/api/v1/models/chat", ""), http.StatusNotFound, `"unknown_model"`)
 		wantServed(t, n, "chat", n)
 		for _, line := range []string{"key create ann --models chat", "key create bob --models ch*", "user change ann --models chat:latest"} {
-			if output := command(t, n, line, 0); strings.Contains(output, "warning") {
-				t.Errorf("%s: %s", line, output)
-			}
+			tr.run(n, line, 0)
 		}
-		command(t, n, "key create eve --models chit", 0, "matches no model")
+		tr.run(n, "key create eve --models chit", 0)
 	})
 }
 
@@ -65,7 +54,7 @@ func TestAFailedUpdateFromTheWebUIIsShownAsAFault(t *testing.T) {
 	for name, end := range map[string]func(l *library){
 		"until the model is updated": func(l *library) {
 			l.publish("m", 3)
-			command(l.t, l.b, "update", 0, "updated")
+			l.update(l.b, "update", api.UpdateDone)
 		},
 		"until the model is deleted": func(l *library) { command(l.t, l.a, "rm m", 0) },
 		"for an hour":                func(*library) { time.Sleep(time.Hour) },
@@ -80,12 +69,7 @@ func TestAFailedUpdateFromTheWebUIIsShownAsAFault(t *testing.T) {
 				l.Await("the fault", func() bool { return updateFault(l.a).Exists() && updateFault(l.c).Exists() })
 				l.Registry().Set(registrytest.Faults{})
 				time.Sleep(10 * time.Minute)
-				fault := updateFault(l.a)
-				for _, part := range []string{"The update of m", "does not match", "`ollamamax update m"} {
-					if !strings.Contains(fault.Raw, part) {
-						l.t.Errorf("the fault lacks %q: %s", part, fault.Raw)
-					}
-				}
+				wantParts(l.t, updateFault(l.a).Raw, "digest", "`ollamamax update m")
 				end(l)
 				l.Await("the end of the fault", func() bool { return !updateFault(l.a).Exists() })
 			})

@@ -67,13 +67,16 @@ func (l *library) prompt(i int) clustertest.Response {
 	return nodes[i%len(nodes)].Generate("m", fmt.Sprint("prompt ", i))
 }
 
-// reportsVersion makes a node's engine claim to be Ollama 0.40 while upgraded is true. It is 0.33 otherwise.
+// laterOllama is newer than the fake engine's version.
+const laterOllama = "0.99.0"
+
+// reportsVersion makes a node's engine claim to be laterOllama while upgraded is true.
 func reportsVersion(upgraded *atomic.Bool) clustertest.Option {
 	return func(s *clustertest.Setup) {
 		s.WrapEngine = func(engine http.Handler) http.Handler {
 			return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 				if r.URL.Path == "/api/version" && upgraded.Load() {
-					fmt.Fprint(w, `{"version":"0.40.0"}`)
+					fmt.Fprintf(w, `{"version":%q}`, laterOllama)
 					return
 				}
 				engine.ServeHTTP(w, r)
@@ -84,7 +87,7 @@ func reportsVersion(upgraded *atomic.Bool) clustertest.Option {
 
 func (l *library) publishForNewOllama(name string, edition uint64) (digest string) {
 	l.t.Helper()
-	digest, err := enginetest.WriteModelRequiring(l.Registry().Dir, name, editionSize, edition, "0.40.0")
+	digest, err := enginetest.WriteModelRequiring(l.Registry().Dir, name, editionSize, edition, laterOllama)
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -92,17 +95,17 @@ func (l *library) publishForNewOllama(name string, edition uint64) (digest strin
 }
 
 func TestAnUpdateNamesTheNodeWhoseOllamaIsTooOld(t *testing.T) {
-	const advice = "m:latest on b: the new version needs Ollama 0.40.0 or newer: upgrade Ollama on that node"
 	var aUpgraded, bUpgraded atomic.Bool
 	aUpgraded.Store(true)
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		first := l.publish("m", 1)
 		command(l.t, l.a, "pull m --nodes a,b", 0)
 		second := l.publishForNewOllama("m", 2)
-		command(l.t, l.c, "update --check", 0, "outdated on a, b\n", advice)
-		command(l.t, l.c, "update", 0, "updated", "outdated on b\n", advice)
+		tr.run(l.c, "update --check", 0)
+		tr.run(l.c, "update", 0, laterOllama)
 		l.want("m", second, first, "")
-		command(l.t, l.c, "update --check", 0, "outdated on b\n", advice)
+		tr.run(l.c, "update --check", 0)
 		wantServed(l.t, l.c, "m", l.a)
 
 		l.a.StopEngine()
@@ -120,12 +123,13 @@ func TestAnUpdateNamesTheNodeWhoseOllamaIsTooOld(t *testing.T) {
 
 func TestAnUpdateChangesNothingIfEveryOllamaIsTooOld(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		first := l.publish("m", 1)
 		command(l.t, l.a, "pull m --nodes a,b", 0)
 		l.publishForNewOllama("m", 2)
 		sent := l.Registry().Total()
-		command(l.t, l.c, "update --check", 0, "on a: the new version needs Ollama 0.40.0", "on b: the new version needs Ollama 0.40.0")
-		command(l.t, l.c, "update", 1, "a: needs Ollama 0.40.0", "b: needs Ollama 0.40.0", "the old version goes on serving")
+		tr.run(l.c, "update --check", 0)
+		tr.run(l.c, "update", 1, laterOllama)
 		l.want("m", first, first, "")
 		wantStatus(l.t, l.c.Generate("m", "x"), http.StatusOK)
 		if desired := l.model("m").Get("wanted.digest").Str; desired != first {

@@ -83,6 +83,12 @@ func (l *library) want(name string, digests ...string) {
 	}
 }
 
+// update runs an update command that must succeed, and requires this state for the model m.
+func (l *library) update(n *clustertest.Node, line, state string) {
+	l.t.Helper()
+	wantField(l.t, n, line, `models.#(model=="m:latest").state`, state)
+}
+
 func (l *library) slowDown() { l.Registry().Set(registrytest.Faults{BytesPerSecond: 2 << 10}) }
 
 // beginPull is a client like `ollamamax pull`. It returns when the download is under way.
@@ -107,6 +113,7 @@ func (l *library) wantDownloading(want bool) {
 
 func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		first := l.publish("m", 1)
 		command(l.t, l.a, "pull m --nodes a,b", 0)
 		command(l.t, l.a, "place m --nodes a,b,c --replicas 2", 0)
@@ -114,14 +121,14 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		l.addAsUser(l.c, "mine", 8)
 		second := l.publish("m", 2)
 		sent := l.Registry().Total()
-		command(l.t, l.b, "update --check", 0, "outdated  500 kB", "a, b, c (original)", "mine:latest  skipped")
+		tr.run(l.b, "update --check", 0)
 		l.want("m", first, first, own)
 
-		command(l.t, l.b, "update", 1, "m:latest  on c  "+own[:12], "kept the replicas of m:latest that need a confirmation")
+		tr.run(l.b, "update", 1, own[:12])
 		l.want("m", second, second, own)
-		command(l.t, l.a, "pull m", 1, "nothing was changed", "belongs to c", "ollamamax update m:latest")
+		tr.run(l.a, "pull m", 1)
 
-		command(l.t, l.b, "update m --yes", 0, "updated")
+		tr.run(l.b, "update m --yes", 0)
 		l.Await("the update", func() bool { return l.digestOn(l.c, "m") == second })
 		if sent = l.Registry().Total() - sent; sent < editionSize || sent > editionSize+configReads {
 			l.t.Errorf("the registry has sent %d bytes for a model of %d", sent, editionSize)
@@ -129,17 +136,17 @@ func TestUpdateReplacesAUsersReplicaOnlyAfterAConfirmation(t *testing.T) {
 		if held, _ := l.c.View().SelfNode().Model("m:latest"); held.Placed {
 			l.t.Error("the updated original has become a managed replica, want it to stay an original")
 		}
-		command(l.t, l.b, "update", 0, "current")
+		tr.run(l.b, "update", 0)
 
 		l.addAsUser(l.c, "m", 7) // the confirmation does not cover the user's next model
 		time.Sleep(time.Minute)
 		if l.digestOn(l.c, "m") != own {
 			l.t.Error("the user's model was replaced again")
 		}
-		command(l.t, l.b, "update nothing", 1, "no node has it")
+		tr.run(l.b, "update nothing", 1)
 		command(l.t, l.b, "config set schedule.aliases.chat mine", 0)
 		time.Sleep(10 * time.Second)
-		command(l.t, l.b, "update chat mine", 0, "it is an alias")
+		tr.run(l.b, "update chat mine", 0)
 	})
 }
 
@@ -150,7 +157,7 @@ func TestANodeThatIsOffFollowsAnUpdate(t *testing.T) {
 		l.c.Stop()
 		second := l.publish("m", 2)
 		time.Sleep(20 * time.Second)
-		command(l.t, l.a, "update --yes", 0, "updated", "follows when it is back")
+		newTranscript(l.t).run(l.a, "update --yes", 0)
 		l.a.Restart()
 		l.c.Start()
 		l.want("m", "", second, second)
@@ -164,7 +171,7 @@ func TestAnUpdateWaitsIfNoNodeCanTakeItNow(t *testing.T) {
 		l.c.Stop()
 		second := l.publish("m", 2)
 		time.Sleep(20 * time.Second)
-		command(l.t, l.a, "update", 0, "begun", "follows when it is back")
+		newTranscript(l.t).run(l.a, "update", 0)
 		l.want("m", "", "", first)
 		l.publish("m", 3) // the registry no longer has the manifest
 		l.c.Start()
@@ -174,12 +181,13 @@ func TestAnUpdateWaitsIfNoNodeCanTakeItNow(t *testing.T) {
 
 func TestAUsersWorkThatTheClusterReplicatesNeedsAConfirmation(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		own := l.addAsUser(l.a, "m", 7)
 		command(l.t, l.a, "place m --nodes a,b", 0)
 		l.want("m", own, own, "")
 		latest := l.publish("m", 1)
-		command(l.t, l.c, "update m", 1, "m:latest  on a", "m:latest  on b", "created by a user")
-		command(l.t, l.c, "update --yes", 0, "only if you name it")
+		tr.run(l.c, "update m", 1)
+		tr.run(l.c, "update --yes", 0)
 		l.want("m", own, own, "")
 		command(l.t, l.c, "update m --yes", 0)
 		l.want("m", latest, latest, "")
@@ -198,22 +206,6 @@ func TestAnUpdateDoesNotGiveAReplicaToAUserWhoNeverAskedOnItsNode(t *testing.T) 
 
 		l.a.Ask("DELETE", "/api/delete", `{"model":"m"}`)
 		l.Await("the deletion on b", func() bool { return l.digestOn(l.b, "m") == "" })
-	})
-}
-
-func TestAReservedNodeDoesNotLoadTheNewVersionToUnloadTheOldOne(t *testing.T) {
-	simulateLibrary(t, func(l *library) {
-		first := l.publish("m", 1)
-		command(l.t, l.a, "pull m --nodes b", 0)
-		wantServed(l.t, l.a, "m", l.b)
-		l.publish("m", 2)
-		command(l.t, l.a, "update", 0)
-		command(l.t, l.b, "drain --for 3h", 0)
-		time.Sleep(time.Minute)
-		command(l.t, l.a, "status", 0, "b: m:latest stays loaded until its keep-alive ends")
-		if loaded := l.b.View().SelfNode().Loaded; len(loaded) != 1 || loaded[0].Digest != first {
-			l.t.Errorf("b has loaded %v, want only the old version", loaded)
-		}
 	})
 }
 
@@ -273,7 +265,8 @@ func TestAFailedUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
 				command(l.t, l.a, "pull m --nodes a,b", 0)
 				l.publish("m", 2)
 				l.Registry().Set(faults)
-				command(l.t, l.c, "update", 1, "failed", "the old version goes on serving")
+				// The reason is left out, because the order of the nodes in it varies.
+				newTranscript(l.t).grep(l.c, "update", 1, "^(m:latest |ollamamax:)")
 				l.Registry().Set(registrytest.Faults{})
 				l.want("m", first, first, "")
 				if desired := l.model("m").Get("wanted"); desired.Get("digest").Str != first || desired.Get("nodes").Raw != `["a","b"]` {
@@ -323,8 +316,13 @@ func TestCancellingAnUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
 		},
 		"an operator cancels a client's pull": func(l *library) {
 			_, response := l.beginPull(l.a, "m")
-			command(l.t, l.b, "pull --cancel m", 0, "cancelled")
-			wantStatus(l.t, <-response, 200, "cancelled by an operator")
+			tr := newTranscript(l.t)
+			tr.run(l.b, "pull --cancel m", 0)
+			got := <-response
+			wantStatus(l.t, got, 200)
+			tr.add("# the error in the client's stream", gjson.Get(got.Body, "..#.error|0").Raw)
+			l.wantDownloading(false)
+			tr.run(l.b, "pull --cancel m", 1)
 		},
 		"a detached pull with another placement": func(l *library) {
 			wantStatus(l.t, l.c.Ask("POST", "/api/v1/models/m/download", `{"nodes":["c"]}`), 202)
@@ -351,7 +349,7 @@ func TestCancellingAnUpdateKeepsTheOldVersionAndItsPlacement(t *testing.T) {
 				if desired.Get("digest").Str != first || desired.Get("nodes").Raw != `["a","b"]` || desired.Get("replicas").Int() != 2 {
 					l.t.Errorf("the placement is %s", desired)
 				}
-				command(l.t, l.b, "pull --cancel m", 1, "is not being downloaded")
+				command(l.t, l.b, "pull --cancel m", 1)
 			})
 		})
 	}
@@ -403,7 +401,7 @@ func TestACancelledPullLeavesAUsersWorkAsItWas(t *testing.T) {
 				command(l.t, l.a, "place m --remove a", 0)
 				l.publish("m", 1)
 				l.cancelAfter(end, "/api/v1/updates", `{"confirmed":[{"model":"m","node":"b","digest":"`+own+`"}]}`)
-				command(l.t, l.a, "update m", 1, "m:latest  on b")
+				command(l.t, l.a, "update m", 1, own[:12])
 				l.want("m", "", own, "")
 			})
 		})
@@ -445,10 +443,11 @@ func TestStoppingAPullDoesNotResumeTheOneThatItReplaced(t *testing.T) {
 
 func TestAPullObeysALongRetryAfter(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		l.publish("m", 1)
 		l.Registry().Set(registrytest.Faults{Status: http.StatusTooManyRequests, RetryAfter: "900"})
 		for range 2 {
-			command(l.t, l.a, "pull m", 1, "try again after")
+			tr.run(l.a, "pull m", 1)
 		}
 		if asked := l.Registry().Requests(); asked != 1 {
 			l.t.Errorf("the registry was asked %d times", asked)

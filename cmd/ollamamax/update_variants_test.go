@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
@@ -53,17 +54,18 @@ func (l *library) publishVariants(ggufEdition, mlxEdition uint64) (gguf, mlx str
 
 func TestUpdateUpdatesEachVariant(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		l.publishVariants(1, 1)
 		command(l.t, l.a, "pull m --nodes a", 0)
 		command(l.t, l.a, "place m --nodes a,b,c --replicas 1", 0)
 		l.addMLXAsUser(l.b, 1)
 		l.addMLXAsUser(l.c, 1)
-		command(l.t, l.a, "update", 0, "current")
+		l.update(l.a, "update", api.UpdateCurrent)
 
 		gguf, mlx := l.publishVariants(2, 2)
 		sent := l.Registry().Total()
-		command(l.t, l.a, "update --check", 0, "outdated  1.0 MB", "outdated on a, b, c")
-		command(l.t, l.a, "update", 0, "updated")
+		tr.run(l.a, "update --check", 0)
+		l.update(l.a, "update", api.UpdateDone)
 		l.want("m", gguf, mlx, mlx)
 		if sent = l.Registry().Total() - sent; sent > 2*editionSize+10*configReads {
 			l.t.Errorf("the registry has sent %d bytes, want each variant of %d once", sent, editionSize)
@@ -72,7 +74,7 @@ func TestUpdateUpdatesEachVariant(t *testing.T) {
 		// Only the MLX variant changes, and a Mac is the entry node.
 		_, mlx = l.publishVariants(2, 3)
 		l.Registry().Set(registrytest.Faults{BytesPerSecond: 20 << 10})
-		command(l.t, l.b, "update", 0, "updated")
+		l.update(l.b, "update", api.UpdateDone)
 		l.want("m", gguf, mlx, mlx)
 
 		// A Mac that is off keeps its variant until the next update.
@@ -80,11 +82,11 @@ func TestUpdateUpdatesEachVariant(t *testing.T) {
 		time.Sleep(20 * time.Second)
 		older := mlx
 		gguf, mlx = l.publishVariants(4, 4)
-		command(l.t, l.a, "update", 0, "updated", "m:latest on c: ", "update the model again")
+		tr.run(l.a, "update", 0)
 		l.c.Start()
 		time.Sleep(time.Minute)
 		l.want("m", gguf, mlx, older)
-		command(l.t, l.a, "update", 0, "updated")
+		l.update(l.a, "update", api.UpdateDone)
 		l.want("m", gguf, mlx, mlx)
 	})
 }
@@ -96,9 +98,9 @@ func TestAnOriginalInAnotherVariantIsUpdatedOnlyAfterAConfirmation(t *testing.T)
 		own := l.addMLXAsUser(l.b, 7)
 		gguf, mlx := l.publishVariants(2, 2)
 
-		command(l.t, l.c, "update", 1, "b (original)", "need a confirmation")
+		newTranscript(l.t).run(l.c, "update", 1)
 		l.want("m", gguf, own, "")
-		command(l.t, l.c, "update --yes", 0, "updated")
+		l.update(l.c, "update --yes", api.UpdateDone)
 		l.want("m", gguf, mlx, "")
 	})
 }
@@ -108,7 +110,7 @@ func TestAVariantThatTheRegistryLacksIsSkipped(t *testing.T) {
 		l.addAsUser(l.a, "m", 1)
 		own := l.addMLXAsUser(l.b, 1)
 		gguf := l.publish("m", 2)
-		command(l.t, l.c, "update --yes", 0, "updated", "m:latest on b: the registry has no variant for its runner")
+		newTranscript(l.t).run(l.c, "update --yes", 0)
 		l.want("m", gguf, own, "")
 	})
 }
@@ -136,10 +138,10 @@ func TestAnUpdateKeepsMLXAsTheDesiredVariant(t *testing.T) {
 		l.addAsUser(l.b, "m", 1)
 
 		gguf, mlx := l.publishVariants(1, 2)
-		command(l.t, l.c, "update m --yes", 0, "updated")
+		l.update(l.c, "update m --yes", api.UpdateDone)
 		l.want("m", mlx, gguf, "")
 		gguf, mlx = l.publishVariants(3, 3)
-		command(l.t, l.c, "update m --yes", 0, "updated")
+		l.update(l.c, "update m --yes", api.UpdateDone)
 		l.want("m", mlx, gguf, "")
 		if desired := l.model("m").Raw; strings.Count(desired, mlx) < 2 {
 			l.t.Errorf("got %s, want the desired digest %s", desired, mlx)
@@ -149,6 +151,7 @@ func TestAnUpdateKeepsMLXAsTheDesiredVariant(t *testing.T) {
 
 func TestAnUpdateKeepsAVariantThatAUserChangesMeanwhile(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		l.addAsUser(l.a, "m", 1)
 		l.addMLXAsUser(l.b, 7)
 		gguf, _ := l.publishVariants(2, 2)
@@ -158,7 +161,7 @@ func TestAnUpdateKeepsAVariantThatAUserChangesMeanwhile(t *testing.T) {
 		for i, after := range []time.Duration{10 * time.Second, 5 * time.Second} {
 			own := make(chan string, 1)
 			time.AfterFunc(after, func() { own <- l.writeMLX(l.folders["b"], uint64(8+i)) })
-			command(l.t, l.c, "update --yes", 1, "the variant on node b was not updated")
+			tr.run(l.c, "update --yes", 1)
 			l.want("m", gguf, <-own, "")
 		}
 	})
@@ -171,9 +174,7 @@ func TestAnUpdatedVariantIsNotCalledOutdated(t *testing.T) {
 		l.publishVariants(2, 2)
 		l.Registry().Set(registrytest.Faults{BytesPerSecond: 50 << 10})
 
-		if output := command(l.t, l.b, "update --yes", 0, "updated"); strings.Contains(output, "outdated on") {
-			l.t.Errorf("got %q, want no outdated replica", output)
-		}
+		wantField(l.t, l.b, "update --yes", "models.0.[state,outdated.#]", `["updated",0]`)
 	})
 }
 
@@ -187,7 +188,7 @@ func TestAnUpdateDoesNotBringBackAVariantThatAUserDeletesMeanwhile(t *testing.T)
 		time.AfterFunc(10*time.Second, func() {
 			_ = os.Remove(filepath.Join(l.folders["b"], "manifests", manifest.DefaultHost, "library", "m", "latest"))
 		})
-		command(l.t, l.c, "update --yes", 1, "was deleted there")
+		newTranscript(l.t).run(l.c, "update --yes", 1)
 		l.want("m", gguf, "", "")
 	})
 }
