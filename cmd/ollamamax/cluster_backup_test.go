@@ -80,24 +80,24 @@ func backUpUnderWrites(t *testing.T, writer, asked *clustertest.Node, file strin
 }
 
 // refusesBadBackups checks that neither the commands nor the API take a damaged backup.
-func refusesBadBackups(t *testing.T, n *clustertest.Node, whole string) {
-	for says, text := range map[string]string{
-		"truncated":               whole[:len(whole)/2],
-		"altered":                 strings.Replace(whole, "operator", "administrator", 1),
-		"newer version":           `{"ollamamax_backup":99,"more":1}`,
-		"not an OllamaMax backup": "my thesis",
-		"16 MiB":                  strings.Repeat(" ", 16<<20+1),
+func refusesBadBackups(t *testing.T, tr *transcript, n *clustertest.Node, whole string) {
+	for _, tc := range []struct{ name, text string }{
+		{"half of a backup", whole[:len(whole)/2]},
+		{"an edited backup", strings.Replace(whole, "operator", "administrator", 1)},
+		{"a later format", `{"ollamamax_backup":99,"more":1}`},
+		{"another kind of file", "my thesis"},
+		{"a huge file", strings.Repeat(" ", 16<<20+1)},
 	} {
 		bad := filepath.Join(t.TempDir(), "backup")
-		if err := os.WriteFile(bad, []byte(text), 0o600); err != nil {
+		if err := os.WriteFile(bad, []byte(tc.text), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		command(t, n, "restore "+bad, 1, says)
-		command(t, n, "backup "+bad, 1, "not overwritten")
-		if readText(t, bad) != text {
-			t.Errorf("%s: the file has changed", says)
+		tr.response("POST /api/v1/restore with "+tc.name, n.Ask("POST", "/api/v1/restore", tc.text), 400)
+		tr.run(n, "restore "+bad, 1)
+		tr.run(n, "backup "+bad, 1)
+		if readText(t, bad) != tc.text {
+			t.Errorf("%s: the file has changed", tc.name)
 		}
-		wantStatus(t, n.Ask("POST", "/api/v1/restore", text), 400, says)
 	}
 	wantStatus(t, n.Ask("POST", "/api/v1/restore?dryrun=true", whole), 400)
 	wantStatus(t, n.Ask("POST", "/api/v1/restore?plan=another", whole), 409)
@@ -105,6 +105,11 @@ func refusesBadBackups(t *testing.T, n *clustertest.Node, whole string) {
 
 func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
+		// The number of users that are added during the backups varies.
+		tr.mask(`.*\bu\d{5}\b.*\n`, "")
+		tr.mask(`users: \d+`, "users: N")
+
 		if _, err := c.Registry().Add("far:v1", []byte("weights"), []byte("{}")); err != nil {
 			t.Fatal(err)
 		}
@@ -121,23 +126,23 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "backup")
 		saved := backUpUnderWrites(t, oldA, oldB, file)
 		command(t, oldA, "user remove ann", 0)
-		command(t, oldB, "restore "+file, 0, "was removed since")
+		tr.run(oldB, "restore "+file, 0)
 		annIsOut(oldB)
 
 		a, b := startPair(t, c)
 		admin := keyIn(command(t, b, "key create --name zoe --role administrator", 0, "omx_"))
-		refusesBadBackups(t, b, readText(t, file))
-		command(t, b, "backup "+file, 1, "another cluster")
-		command(t, b, "restore --dry-run "+file, 0, "only on b")
+		refusesBadBackups(t, tr, b, readText(t, file))
+		tr.run(b, "backup "+file, 1)
+		tr.run(b, "restore --dry-run "+file, 0)
 		if got := backupOf(b); len(got.Models) != 0 || len(got.Users) != 1 {
 			t.Fatalf("changed before the restore: %+v", got)
 		}
 
-		command(t, b, "restore "+file+" --token "+admin, 0, "restored (models: 1,")
-		command(t, b, "restore "+file+" --token "+admin, 0, "nothing to restore")
-		command(t, b, "user list", 0, "none (from a backup)")
+		tr.run(b, "restore "+file+" --token "+admin, 0)
+		tr.run(b, "restore "+file+" --token "+admin, 0)
+		tr.run(b, "user list", 0)
 		annIsOut(b)
-		command(t, b, "key create --name Ann", 0, "role operator, models far*, limit 60/m")
+		tr.run(b, "key create --name Ann", 0)
 		got := backupOf(a)
 		wantModels, _ := json.Marshal(saved.Models) // it was JSON before
 		gotModels, _ := json.Marshal(got.Models)
@@ -153,11 +158,11 @@ func TestABackupUnderWritesIsRestoredIntoANewCluster(t *testing.T) {
 		})
 
 		command(t, b, "key create --name new", 0)
-		command(t, b, "restore "+file, 1, "--force")
-		command(t, b, "restore --force "+file, 0, "nothing to restore")
+		tr.run(b, "restore "+file, 1)
+		tr.run(b, "restore --force "+file, 0)
 
 		oldA.Kill() // the only voter
-		command(t, oldB, "backup "+file, 0, "cannot reach a quorum")
+		tr.run(oldB, "backup "+file, 0)
 	})
 }
 

@@ -15,6 +15,7 @@ func TestTheTimeLostWithoutTheCacheIsShownWhicheverNodeWasAsked(t *testing.T) {
 	for _, route := range []string{"/api/chat", "/v1/chat/completions"} {
 		t.Run(route, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				tr := newTranscript(t)
 				slow := func(s *clustertest.Setup) {
 					s.Engine.Prefill, s.Engine.Slots, s.Engine.LoadTime = 100, 1, time.Second
 				}
@@ -35,30 +36,25 @@ func TestTheTimeLostWithoutTheCacheIsShownWhicheverNodeWasAsked(t *testing.T) {
 				}
 				turn(a, false)
 				turn(b, false)
-				if output := command(t, b, "cache", 0, "run `sudo ollamamax cache on` on a."); strings.Contains(output, "cost") {
-					t.Errorf("nothing was processed twice:\n%s", output)
-				}
+				tr.run(b, "cache", 0)
 				turn(b, true)
-				command(t, b, "cache", 0, "off; processing prompts again has cost ")
-				if output := command(t, b, "doctor", 0); strings.Contains(output, "KV cache") {
-					t.Errorf("the doctor warns of a few seconds:\n%s", output)
-				}
+				tr.run(b, "cache", 0)
+				tr.grep(b, "doctor", 0, "KV cache") // a few seconds are not worth a warning
 				turn(a, true)
 				again := a.Engine.Stats().PrefilledTokens * 2 / 3 / 100
 				if got := b.Sees("a").CacheOff.Seconds; got < again*8/10 || got > again*11/10 {
 					t.Errorf("%d s are reported, and %d s were lost", got, again)
 				}
-				command(t, b, "doctor", 0, "WARN  a: its persistent KV cache is off, and processing prompts again has cost",
-					"unencrypted", "`sudo ollamamax cache on` on a")
+				tr.grep(b, "doctor", 0, "KV cache")
 			})
 		})
 	}
 }
 
 func TestCacheOnIsNotAdvisedWhereItCannotWork(t *testing.T) {
-	for why, option := range map[string]clustertest.Option{
-		"off: prompt_cache.enabled is false": func(s *clustertest.Setup) { s.Config.PromptCache.Enabled = false },
-		"off: all of the engine's models use MLX": func(s *clustertest.Setup) {
+	for name, option := range map[string]clustertest.Option{
+		"disabled": func(s *clustertest.Setup) { s.Config.PromptCache.Enabled = false },
+		"MLX": func(s *clustertest.Setup) {
 			s.WrapEngine = func(engine http.Handler) http.Handler {
 				mux := http.NewServeMux()
 				mux.Handle("/", engine)
@@ -69,9 +65,9 @@ func TestCacheOnIsNotAdvisedWhereItCannotWork(t *testing.T) {
 			}
 		},
 	} {
-		t.Run(why, func(t *testing.T) {
+		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				if output := command(t, c.Start(1, option)[0], "cache", 0, why); strings.Contains(output, "cache on") {
+				if output := newTranscript(t).run(c.Start(1, option)[0], "cache", 0); strings.Contains(output, "cache on") {
 					t.Error(output)
 				}
 			})

@@ -25,6 +25,11 @@ func TestACopyThatTheConfigurationAskedForIsCancelledForGood(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				tr := newTranscript(t)
+				// The plan's id and the node that receives the copy vary.
+				tr.mask(`\b[0-9a-f]{8}\b`, "PLAN-ID")
+				tr.mask(`(to|--also) [abc]\b`, "$1 NODE")
+
 				registry := c.Registry()
 				if _, err := registry.Add("big", make([]byte, 8<<20), []byte("{}")); err != nil {
 					t.Fatal(err)
@@ -39,10 +44,10 @@ func TestACopyThatTheConfigurationAskedForIsCancelledForGood(t *testing.T) {
 				}
 				time.Sleep(20 * time.Second)
 
-				command(t, nodes[1], line(t, nodes[1]), 0, "Stopped copying big to", "1 replica instead of 2, so it has no failover")
+				tr.run(nodes[1], line(t, nodes[1]), 0)
 				time.Sleep(5 * time.Minute)
-				command(t, nodes[2], "cancel big", 0, "big is not being copied", "It has 1 replica")
-				command(t, nodes[2], "cancel absent", 1, "no node has absent")
+				tr.run(nodes[2], "cancel big", 0)
+				tr.run(nodes[2], "cancel absent", 1)
 			})
 		})
 	}

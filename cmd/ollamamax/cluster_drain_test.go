@@ -20,14 +20,15 @@ func limitBandwidth(s *clustertest.Setup) { s.Config.Models.Bandwidth = 64 << 10
 
 func TestDrainAndUndrainSayWhatTheyHaveChanged(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(2)[0]
-		command(t, a, "undrain b", 0, "b was not drained, so nothing has changed")
-		command(t, a, "drain b", 0, "draining b")
-		command(t, a, "drain b", 0, "b was already drained")
-		command(t, a, "drain b --for 1h", 0, "b is reserved for 1h", "It is also drained")
-		command(t, a, "undrain b", 0, "b accepts requests again")
-		command(t, a, "drain b --for 1h", 0, "To end this early")
-		command(t, a, "undrain b", 0, "b accepts requests again")
+		tr.run(a, "undrain b", 0)
+		tr.run(a, "drain b", 0)
+		tr.run(a, "drain b", 0)
+		tr.run(a, "drain b --for 1h", 0)
+		tr.run(a, "undrain b", 0)
+		tr.run(a, "drain b --for 1h", 0)
+		tr.run(a, "undrain b", 0)
 	})
 }
 
@@ -35,15 +36,17 @@ func TestNoCopyIsOfferedFromAnOfflineNode(t *testing.T) {
 	var out bytes.Buffer
 	refusal := &api.Error{Message: "only b can serve m", LastReplicas: &api.LastReplicas{Size: 5e9, Offline: true}}
 	replicate, force := askAboutLastReplicas(t.Context(), strings.NewReader("c\n"), &out, refusal)
-	if got := out.String(); replicate || force || strings.Contains(got, "(c)") || !strings.Contains(got, "offline") {
-		t.Errorf("got copy %t and force %t after %q, want neither, and no offer of a copy", replicate, force, got)
+	if replicate || force {
+		t.Errorf("got copy %t and force %t after %q, want neither", replicate, force, &out)
 	}
+	wantOutput(t, "last-replicas-offline", out.String())
 
 	simulateLibrary(t, func(l *library) {
+		tr := newTranscript(l.t)
 		l.addAsUser(l.c, "m", 1)
 		l.c.PowerOff()
 		time.Sleep(time.Minute)
-		command(l.t, l.a, "remove c --copy", 1, "only c can serve m", "that node is offline")
+		tr.run(l.a, "remove c --copy", 1)
 		l.wantNoCopy("m")
 
 		// The question at a terminal needs the details of the node's refusal.
@@ -69,7 +72,7 @@ func TestARemovalCopiesWhatItCanAndNamesWhatItCannot(t *testing.T) {
 		l.addAsUser(l.c, "first", 3)
 		l.addAsUser(l.c, "second", 4)
 
-		command(l.t, l.a, "remove c --copy", 1, "replicate first", "the node is left as it was", "--force")
+		newTranscript(l.t).grep(l.a, "remove c --copy", 1, "^ollamamax:")
 		if l.a.View().Find("c") == nil || len(l.a.View().Holders("second")) != 2 {
 			l.t.Errorf("got these holders of second: %v, want c and another node", l.a.View().Holders("second"))
 		}
@@ -100,6 +103,15 @@ func TestADrainSaysWhyItsCopyMakesNoProgress(t *testing.T) {
 	}
 }
 
+// removeC removes the node c, even if it has the only replica of a model.
+func (l *library) removeC() {
+	l.t.Helper()
+	command(l.t, l.a, "remove c --force", 0)
+	if l.a.View().Find("c") != nil {
+		l.t.Fatal("c is still a member, want it removed")
+	}
+}
+
 func TestARemovalWithoutItsModelsStopsTheirCopies(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
 		l.addAsUser(l.c, "m", 1)
@@ -110,7 +122,7 @@ func TestARemovalWithoutItsModelsStopsTheirCopies(t *testing.T) {
 			l.t.Fatalf("got the copies %v after the client has left, want one", l.a.View().Copies("m"))
 		}
 
-		command(l.t, l.a, "remove c --force", 0, "removed c")
+		l.removeC()
 		l.wantNoCopy("m")
 	}, limitBandwidth)
 }
@@ -128,7 +140,7 @@ func TestARemovalLetsADownloadFromTheRegistryGoOn(t *testing.T) {
 		l.c.PowerOff()
 		time.Sleep(15 * time.Second)
 
-		command(l.t, l.a, "remove c --force", 0, "removed c")
+		l.removeC()
 		time.Sleep(10 * time.Minute)
 		if onA, onB := l.digestOn(l.a, "m"), l.digestOn(l.b, "m"); onA != "" || onB != digest {
 			l.t.Errorf("got %q on a and %q on b, want the model only on b", onA, onB)

@@ -2,7 +2,6 @@ package main
 
 import (
 	"net/http"
-	"strings"
 	"testing"
 	"time"
 
@@ -26,11 +25,7 @@ func TestDoctorWarnsOfEnginesThatTheNetworkCanUseWithoutAKey(t *testing.T) {
 			}
 		}))
 		time.Sleep(time.Minute)
-		output := command(t, closed, "doctor", 0,
-			"WARN  b: ollama accepts requests without an API key at "+onLAN(ollama), "OLLAMA_HOST=127.0.0.1:11434",
-			"WARN  c: llama-server accepts requests without an API key at "+onLAN(llama))
-		if strings.Count(output, "accepts requests without") != 2 {
-			t.Error(output)
-		}
+		output := newTranscript(t).grep(closed, "doctor", 0, `^WARN.*\d:11434`)
+		wantParts(t, output, onLAN(ollama), onLAN(llama))
 	})
 }

@@ -14,6 +14,7 @@ import (
 
 func TestALaptopThatIsAwaySuggestsNothingThatHarmsTheCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		hasBattery := func(s *clustertest.Setup) {
 			s.Machine = machinetest.New("c", "windows", "amd64", 32).Disk(500).Power(0, 1).System()
 		}
@@ -23,7 +24,7 @@ func TestALaptopThatIsAwaySuggestsNothingThatHarmsTheCluster(t *testing.T) {
 		time.Sleep(5 * time.Minute)
 
 		for _, line := range []string{"status", "doctor", "faults"} {
-			got := command(t, laptop, line, 0, "No action is needed while")
+			got := tr.grep(laptop, line, 0, "Wi-Fi")
 			for _, word := range []string{"recover", "remove", "critical", "WARN", "FIX"} {
 				if strings.Contains(got, word) {
 					t.Errorf("%s: got\n%swant no %q", line, got, word)
@@ -42,7 +43,7 @@ func TestTheDoctorOfALaptopSeesThatTheOtherNodeHasCrashed(t *testing.T) {
 		time.Sleep(time.Minute)
 		nodes[0].Kill()
 		time.Sleep(time.Minute)
-		command(t, nodes[1], "doctor", 1, "OllamaMax is not running on it")
+		newTranscript(t).grep(nodes[1], "doctor", 1, "^FIX +a:")
 	})
 }
 
@@ -63,14 +64,15 @@ func TestWithoutAQuorumTheDoctorDoesNotSuggestRemovingANode(t *testing.T) {
 
 func TestTheAuditLogHasNamesInsteadOfIDs(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(2)
 		a, b := nodes[0], string(nodes[1].ID())
 		for _, line := range []string{"key create ann", "key change ann --role viewer", "key rotate ann", "key revoke ann", "drain " + b} {
 			command(t, a, line, 0)
 		}
 
-		got := command(t, a, "audit", 0, "join the cluster", "create an API key for ann", "change the API key of ann",
-			"rotate the API key of ann", "revoke the API key of ann", "drain b")
+		tr.mask(`(token) [a-z2-7]{8}  `, "$1 TOKEN-ID  ")
+		got := tr.run(a, "audit", 0)
 		if strings.Contains(got, b) {
 			t.Errorf("got\n%swant no id of a node", got)
 		}
@@ -88,6 +90,7 @@ func TestAClientThatSendsTheIDOfItsKeyIsToldSo(t *testing.T) {
 		a := c.Start(1, func(s *clustertest.Setup) { s.Config.Access.Mode = "required" })[0]
 		command(t, a, "key create ann", 0)
 		id := gjson.Get(command(t, a, "key list --json", 0), "keys.0.id").Str
-		wantStatus(t, a.Ask("GET", "/api/tags", "", "Authorization", "Bearer "+id), http.StatusUnauthorized, "the id of an API key")
+		refusal := a.Ask("GET", "/api/tags", "", "Authorization", "Bearer "+id)
+		newTranscript(t).response("GET /api/tags with the id of a key", refusal, http.StatusUnauthorized)
 	})
 }

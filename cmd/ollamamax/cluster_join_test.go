@@ -52,31 +52,41 @@ func joinWithBackupIn(t *testing.T, folder string, n *clustertest.Node, token, a
 
 func TestWithoutATerminalAJoinDiscardsNoKeyButTheInstallers(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		first, pc := c.Add(), c.Add(aloneWithModel)
 		token := newJoinToken(first)
-		for _, tc := range []struct{ make, want, undo string }{
-			{"key create bob", "of bob", "user remove bob"},
-			{"key create alice", "of alice", "user remove alice"},
-			{"key create ollama --role operator --models m", "of ollama", "user remove ollama"},
+		for _, tc := range []struct{ make, undo string }{
+			{"key create bob", "user remove bob"},
+			{"key create alice", "user remove alice"},
+			{"key create ollama --role operator --models m", "user remove ollama"},
 		} {
 			command(t, pc, tc.make, 0)
-			if joined, said := joinAsAlice(t, pc, token, ""); joined || !strings.Contains(said, tc.want) {
-				t.Fatalf("after %s: got %v and %q, want a refusal that names %q", tc.make, joined, said, tc.want)
+			joined, said := joinAsAlice(t, pc, token, "")
+			if joined {
+				t.Fatalf("after %s: got a join and %q, want a refusal", tc.make, said)
 			}
+			tr.add("# a join after "+tc.make, said)
 			command(t, pc, tc.undo, 0)
 		}
 
 		command(t, pc, "key create ollama --role operator", 0)
 		command(t, pc, "key create alice --role admin", 0)
-		if joined, said := joinAsAlice(t, pc, token, ""); !joined || !strings.Contains(said, "no longer work") {
-			t.Errorf("got %v and %q, want a join that mentions the keys", joined, said)
+		joined, said := joinAsAlice(t, pc, token, "")
+		if !joined {
+			t.Fatalf("got %q, want a join", said)
 		}
-		command(t, first, "status", 0, "2 nodes")
+		tr.add("# a join with only the installer's keys", said)
+		wantField(t, first, "status", "nodes.#", "2")
 	})
 }
 
 func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
+		// The system decides how it reports a missing folder, and how a user becomes an administrator.
+		tr.mask(`FILE: .*`, "FILE: ERROR")
+		tr.mask(`sudo | in an administrator's PowerShell`, "")
+
 		first, pc, gone := c.Add(), c.Add(aloneWithModel), c.Add(aloneWithModel)
 		token, unreachable := newJoinToken(first), newJoinToken(gone)
 		gone.Stop()
@@ -86,9 +96,10 @@ func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) 
 
 		folder := t.TempDir()
 		joined, said := joinWithBackupIn(t, filepath.Join(folder, "missing"), pc, token, "")
-		if joined || !strings.Contains(said, "repeat this command") {
-			t.Fatalf("without a place for the backup: got %v and %q, want no join, and advice", joined, said)
+		if joined {
+			t.Fatalf("without a place for the backup: got %v and %q, want no join", joined, said)
 		}
+		tr.add("# a join without a place for the backup", said)
 		command(t, pc, "config get context.max", 0, "32")
 
 		// A script may have to repeat the join.
@@ -98,15 +109,12 @@ func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) 
 		if !joined || len(files) != 1 {
 			t.Fatalf("got %v, %q and the files %v, want a join and one backup", joined, said, files)
 		}
-		for _, want := range []string{"the setting context.max", "the placement of m:latest", "the drain", "restore " + files[0] + " --force"} {
-			if !strings.Contains(said, want) {
-				t.Errorf("got %q, want it to name %q", said, want)
-			}
-		}
+		tr.add("# a join with a backup", said)
+		wantParts(t, said, files[0])
 		testenv.CheckPrivate(t, files[0])
 
 		c.AwaitSettled()
-		command(t, pc, "restore "+files[0]+" --force", 0, "models: 1", "settings: 1")
+		tr.run(pc, "restore "+files[0]+" --force", 0)
 		command(t, first, "config get context.max", 0, "32")
 	})
 }
@@ -133,9 +141,9 @@ func TestAJoinDiscardsKeysAndSettingsOnlyAfterAYesAndOnlyIfItSucceeds(t *testing
 		}
 
 		joined, said := joinAsAlice(t, pc, token, "y\n")
-		namesBoth := strings.Contains(said, "of bob") && strings.Contains(said, "the setting context.max")
-		if !joined || !namesBoth || strings.Count(said, "[y/N]") != 1 {
-			t.Errorf("got %v and %q, want a join after one question that names the key and the setting", joined, said)
+		if !joined {
+			t.Fatalf("got %q, want a join", said)
 		}
+		newTranscript(t).add("# a join with the answer y", said)
 	})
 }

@@ -32,6 +32,7 @@ func promptWithKey(n *clustertest.Node, key, model string) clustertest.Response 
 
 func TestAQuotaCountsTheWholeDayWhateverHappensToTheKey(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(3, clustertest.Models("m"))
 		a, b := nodes[0], nodes[1]
 		key := acceptInvitation(t, a, "invite kid")
@@ -43,8 +44,8 @@ func TestAQuotaCountsTheWholeDayWhateverHappensToTheKey(t *testing.T) {
 			t.Log("after", after)
 			time.Sleep(time.Second)
 			for _, n := range nodes {
-				wantStatus(t, promptWithKey(n, key, "m"), 429, "daily quota of 3/d")
-				command(t, n, "key list", 0, "3/d (3 used)")
+				wantStatus(t, promptWithKey(n, key, "m"), 429, "3/d")
+				wantField(t, n, "key list", "quotas.0.used", "3")
 				me := n.Ask("GET", "/api/v1/me", "", "Authorization", "Bearer "+key).Body
 				for _, body := range []string{me, command(t, n, "usage --json", 0)} {
 					if got := gjson.Get(body, "quotas.0.used").Int(); got != 3 {
@@ -70,22 +71,25 @@ func TestAQuotaCountsTheWholeDayWhateverHappensToTheKey(t *testing.T) {
 		b.Restart()
 		c.AwaitSettled()
 		wantUsedUp("a restart")
+		tr.run(b, "key list", 0)
+		tr.response("a prompt above the key's quota", promptWithKey(b, key, "m"), 429)
 
 		command(t, a, "config set access.limits.person [2/d]", 0)
-		command(t, a, "key change kid --no-limits", 0, "2/d per user (3 used)")
-		wantStatus(t, promptWithKey(a, key, "m"), 429, "kid has reached the daily quota of 2/d")
-		command(t, a, "audit", 0, "change the API key of kid: no limit of requests/d")
+		tr.run(a, "key change kid --no-limits", 0)
+		tr.response("a prompt above the user's quota", promptWithKey(a, key, "m"), 429)
+		tr.grep(a, "audit", 0, "requests/d")
 	})
 }
 
 func TestAGuestsKeyExpiresAndStaysInsideTheCluster(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, clustertest.Models("m", "big:cloud"))[0]
 		guest := acceptInvitation(t, a, "invite guest --expires 2m")
 		friend := acceptInvitation(t, a, "invite friend --allow-cloud")
 
 		wantStatus(t, promptWithKey(a, friend, "big:cloud"), 200)
-		wantStatus(t, promptWithKey(a, guest, "big:cloud"), 403, "ask an admin")
+		tr.response("a guest's prompt for a cloud model", promptWithKey(a, guest, "big:cloud"), 403)
 		for _, route := range []string{"web_search", "web_fetch"} {
 			wantStatus(t, a.Ask("POST", "/api/experimental/"+route, `{"query":"x"}`, "Authorization", "Bearer "+guest), 403)
 		}
@@ -94,15 +98,15 @@ func TestAGuestsKeyExpiresAndStaysInsideTheCluster(t *testing.T) {
 
 		command(t, a, "key change friend --expires 1m", 0)
 		time.Sleep(time.Minute)
-		wantStatus(t, promptWithKey(a, friend, "m"), 401, "expired")
+		tr.response("a prompt after the friend's key has expired", promptWithKey(a, friend, "m"), 401)
 		wantStatus(t, promptWithKey(a, guest, "m"), 200)
 		time.Sleep(time.Minute)
-		wantStatus(t, promptWithKey(a, guest, "m"), 401, "expired")
+		tr.response("a prompt after the guest's key has expired", promptWithKey(a, guest, "m"), 401)
 		command(t, a, "key change guest --expires never", 0, "never")
 		wantStatus(t, promptWithKey(a, guest, "m"), 200)
 
-		command(t, a, "invite eve --allow-cloud --no-fallback", 2, "either")
-		command(t, a, "invite eve --address example.org --expires soon", 1, "not a duration")
-		command(t, a, "key change guest --remove-limit daily", 2, "requests/d")
+		tr.run(a, "invite eve --allow-cloud --no-fallback", 2)
+		tr.run(a, "invite eve --address example.org --expires soon", 1)
+		tr.run(a, "key change guest --remove-limit daily", 2)
 	})
 }

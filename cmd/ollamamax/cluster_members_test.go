@@ -56,17 +56,20 @@ func TestTokensThatDoNotAdmitChangeNothing(t *testing.T) {
 		misled.Addrs = good.Addrs
 
 		newcomer := c.New()
-		for _, tc := range []struct{ token, want string }{
-			{good.Text()[:len(good.Text())-5], "invalid join token"},
-			{"hello", "invalid join token"},
-			{wrong.Text(), "wrong secret"},
-			{expired.Text(), "expired"},
-			{revoked.Text(), "unknown join token"},
-			{misled.Text(), "unknown join token"},
+		for _, tc := range []struct {
+			token string
+			want  error
+		}{
+			{good.Text()[:len(good.Text())-5], cluster.ErrTokenDamaged},
+			{"hello", cluster.ErrTokenDamaged},
+			{wrong.Text(), cluster.ErrTokenSecret},
+			{expired.Text(), cluster.ErrTokenExpired},
+			{revoked.Text(), cluster.ErrTokenUnknown},
+			{misled.Text(), cluster.ErrTokenUnknown},
 		} {
 			newcomer.Config.Cluster.Join = tc.token
 			err := newcomer.TryStart()
-			if err == nil || !strings.HasPrefix(err.Error(), "join: ") || !strings.Contains(err.Error(), tc.want) {
+			if err == nil || !strings.HasPrefix(err.Error(), "join: ") || !strings.Contains(err.Error(), tc.want.Error()) {
 				t.Fatalf("%v, want an error with %q", err, tc.want)
 			}
 			if nodes := a.Status().Nodes; len(nodes) != 1 {
@@ -112,20 +115,22 @@ func TestEitherOfTwoNodesMayBeClosed(t *testing.T) {
 
 func TestARemovedNodeThatRunsGetsNowhere(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(3, clustertest.Only("b", clustertest.Models("m", "at-b")))
 		removed := nodes[1]
-		command(t, nodes[2], "remove b", 1, "only b can serve at-b", "--copy")
+		tr.run(nodes[2], "remove b", 1)
 		command(t, nodes[2], "remove b --force", 0)
 		for _, n := range []*clustertest.Node{nodes[0], nodes[2]} {
 			wantStatus(t, n.Generate("at-b", "x"), 404)
 		}
 		c.AwaitWithin(news, "b to say that it was removed", func() bool { return saysRemoved(removed) })
 		wantServed(t, removed, "at-b", removed)
-		if out := command(t, removed, "status", 0); strings.Contains(out, "No node can serve") {
-			t.Errorf("got %s, want its own models to be available", out)
+		command(t, removed, "status", 0)
+		if lost := unavailableModels(removed.Status().Nodes); len(lost) > 0 {
+			t.Errorf("%v are reported as unavailable, want its own models to be available", lost)
 		}
 		c.Await("b to found its own cluster", func() bool { return removed.State().Founded() })
-		command(t, removed, "drain a", 1, "no node named")
+		tr.run(removed, "drain a", 1)
 		command(t, removed, "key create owner", 0)
 		awaitMembers(t, c, nodes[0], 2, 1)
 	})
@@ -157,7 +162,7 @@ func TestTheOnlyVoterCannotLeaveWhileNobodyCanTakeOver(t *testing.T) {
 		voter, other := c.Leader(), c.Followers()[0]
 		other.Kill()
 		c.AwaitWithin(health.DeadAfterBreak, "the other's death", func() bool { return voter.Sees(other.Name).Condition == cluster.Dead })
-		command(t, voter, "leave --force", 1, "no other node is online")
+		newTranscript(t).run(voter, "leave --force", 1)
 		// The refused command changed nothing: the other node can come back, stop, and be removed.
 		other.Start()
 		awaitMembers(t, c, voter, 2, 1)
@@ -189,21 +194,24 @@ func TestANodeCanLeave(t *testing.T) {
 
 func TestRecoverMakesTheLastNodeTheOnlyVoter(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(3)
 		last := nodes[0]
-		recoverIn := func(dir string, want int, part string) {
+		recoverIn := func(situation, dir string, want int) {
 			t.Helper()
-			if status, output := runOn(t, last, "recover", "--data-dir", dir); status != want || !strings.Contains(output, part) {
-				t.Fatalf("recover: status %d, want %d and %q: %s", status, want, part, output)
+			status, output := runOn(t, last, "recover", "--data-dir", dir)
+			if status != want {
+				t.Fatalf("recover %s: status %d, want %d: %s", situation, status, want, output)
 			}
+			tr.add("# recover "+situation, output)
 		}
-		recoverIn(t.TempDir(), 1, "--data-dir")
-		recoverIn(last.Config.Node.DataDir, 1, "another") // the node runs
+		recoverIn("in an empty folder", t.TempDir(), 1)
+		recoverIn("while the node runs", last.Config.Node.DataDir, 1)
 		for _, n := range nodes {
 			n.Kill()
 		}
 		last.Stop()
-		recoverIn(last.Config.Node.DataDir, 0, "recovered")
+		recoverIn("after all nodes have stopped", last.Config.Node.DataDir, 0)
 		last.Start()
 		c.AwaitWithin(news, "the recovered node to lead", func() bool {
 			s := last.Status()
@@ -216,7 +224,7 @@ func TestRecoverMakesTheLastNodeTheOnlyVoter(t *testing.T) {
 
 func TestWithoutAQuorumPromptsAreAnsweredAndWritesSayWhy(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		const why = "configuration changes need 2 of the voters a, b, c to be online"
+		tr := newTranscript(t)
 		nodes := c.Start(3)
 		a, spare := nodes[0], c.Token()
 		nodes[1].Kill()
@@ -228,13 +236,15 @@ func TestWithoutAQuorumPromptsAreAnsweredAndWritesSayWhy(t *testing.T) {
 			wantServed(t, a, "m", a)
 		}
 		wantStatus(t, a.Ask("GET", "/readyz", ""), 200) // since it answers prompts
-		command(t, a, "remove b", 1, why+"; start another one: see `ollamamax status --api http")
+		tr.run(a, "remove b", 1)
 
 		// A join fails with a clear error, and works when there is a quorum again.
 		newcomer := c.New(func(s *clustertest.Setup) { s.Config.Cluster.Join = spare })
-		if err := newcomer.TryStart(); err == nil || !strings.Contains(err.Error(), why) {
-			t.Errorf("a join without a quorum: %v", err)
+		err := newcomer.TryStart()
+		if err == nil {
+			t.Fatal("got a join without a quorum, want an error")
 		}
+		tr.add("# a join without a quorum", err.Error())
 		nodes[1].Start()
 		c.AwaitWithin(news, "a quorum", func() bool { return a.Status().Quorum })
 		command(t, a, "drain c", 0)
@@ -245,6 +255,7 @@ func TestWithoutAQuorumPromptsAreAnsweredAndWritesSayWhy(t *testing.T) {
 
 func TestLeadershipIsHandedOver(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(4)[0]
 		byRole := map[cluster.Role]*clustertest.Node{}
 		for _, n := range c.Followers() {
@@ -254,10 +265,15 @@ func TestLeadershipIsHandedOver(t *testing.T) {
 		if s := a.Status(); voter == nil || observer == nil || s.Voters != 3 {
 			t.Fatalf("four nodes are three voters and an observer: %+v", s)
 		}
+
+		// The nodes' random ids decide the order of the voters.
+		tr.mask(`\b[a-d], [a-d], [a-d]\b`, "VOTERS")
+		tr.mask(`\b`+observer.Name+`\b`, "OBSERVER")
+
 		const soon = 250 * time.Millisecond // an election would begin only after half a second
 		command(t, observer, "leader "+voter.Name, 0)
 		c.AwaitWithin(soon, "the new leader", func() bool { return observer.Status().Leader == voter.Name })
-		command(t, a, "leader "+observer.Name, 1, observer.Name+" is not a voter, so it cannot become the leader")
+		tr.run(a, "leader "+observer.Name, 1)
 		voter.Stop()
 		c.AwaitWithin(soon, "the successor of a leader that has stopped", func() bool {
 			s := observer.Status()
@@ -295,13 +311,14 @@ func tenTokensASecond(s *clustertest.Setup) { s.Engine.TokenGap = 100 * time.Mil
 
 func TestUndrainWithoutANameEndsTheReservationOfThisNode(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		b := c.Start(2)[1]
-		command(t, b, "drain --for 3h", 0, "b is reserved")
-		command(t, b, "undrain", 0, "b ")
+		tr.run(b, "drain --for 3h", 0)
+		tr.run(b, "undrain", 0)
 		time.Sleep(news)
-		if got := command(t, b, "status", 0); strings.Contains(got, "reserved") {
-			t.Errorf("got %q, want no reserved node", got)
+		if why := b.Sees("b").Unavailable; why != "" {
+			t.Errorf("b is unavailable (%s), want its reservation to have ended", why)
 		}
-		command(t, b, "undrain a b", 2, "at most one NODE")
+		tr.run(b, "undrain a b", 2)
 	})
 }

@@ -72,13 +72,12 @@ func TestACopyIsMadeOnOneMachineAndADeletionKeepsWhatOthersHave(t *testing.T) {
 
 func TestPlacingAModelOnANodeWithTooLittleMemoryWarns(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Add(func(s *clustertest.Setup) { s.Engine.Models[0].Size = 200e6 })
 		small := c.Add(clustertest.Models(), func(s *clustertest.Setup) { s.Config.Node.Name, s.Config.Engine.Memory = "small", 100e6 })
 		c.AwaitSettled()
-		if output := command(t, a, "place m --nodes a", 0); strings.Contains(output, "Warning") {
-			t.Errorf("the model fits: %s", output)
-		}
-		command(t, small, "place m --nodes a,small", 0, "Warning: m", "may be too large for small")
+		tr.run(a, "place m --nodes a", 0)
+		tr.run(small, "place m --nodes a,small", 0)
 	})
 }
 
@@ -86,6 +85,7 @@ func TestModelsOfOneNameOnAnOllamaAndAnotherEngineAreShownAsAConflict(t *testing
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		openAI := func(s *clustertest.Setup) { s.Engine.Kind, s.Config.Engine.Kind = enginetest.KindOpenAI, "openai" }
 		nodes := c.Start(3, clustertest.Only("b", openAI), clustertest.Only("c", clustertest.Models()))
-		command(t, nodes[2], "models", 0, "conflict")
+		wantField(t, nodes[2], "models", "models.0.conflict", "true")
+		newTranscript(t).run(nodes[2], "models", 0)
 	})
 }

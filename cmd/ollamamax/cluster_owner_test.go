@@ -2,7 +2,6 @@ package main
 
 import (
 	"regexp"
-	"strings"
 	"testing"
 	"time"
 
@@ -47,7 +46,7 @@ func TestTheLeaderPlansWithEachNodesOwnDiskReserve(t *testing.T) {
 	simulateOwners(t, func(t *testing.T, c manualCluster) {
 		command(t, c.b, "config set models.disk_reserve_bytes 900TB", 0)
 		time.Sleep(news)
-		command(t, c.a, "place m --also b", 1, "b: needs 900", "of disk space")
+		newTranscript(t).run(c.a, "place m --also b", 1)
 
 		command(t, c.b, "config unset models.disk_reserve_bytes", 0)
 		command(t, c.a, "config set models.disk_reserve_bytes 900TB", 0)
@@ -59,11 +58,9 @@ func TestTheLeaderPlansWithEachNodesOwnDiskReserve(t *testing.T) {
 
 func TestRemovingAnUnknownUserSaysOnlyThat(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		for _, n := range c.Start(2) {
-			got := command(t, n, "user remove eve", 1)
-			if want := "ollamamax: there is no user named eve"; !strings.HasPrefix(got, want) || !strings.Contains(got, "user list") {
-				t.Errorf("on %s: got %q, want %q and the command that lists the users", n.Name, got, want)
-			}
+			tr.run(n, "user remove eve", 1)
 		}
 	})
 }

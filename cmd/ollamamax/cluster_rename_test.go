@@ -45,15 +45,16 @@ func setName(n *clustertest.Node, name string) {
 
 func TestARenamedNodeKeepsItsPlacementsAndSettingsAcrossARestart(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(3)
 		a, b := nodes[0], nodes[1]
 		command(t, a, "place m --nodes b", 0)
 		command(t, a, "config set --node b node.labels.room cellar", 0)
 		command(t, a, "config set schedule.weights.B 3", 0)
 
-		command(t, a, "rename b tower", 0, "renamed b to tower")
+		tr.run(a, "rename b tower", 0)
 		wantName(t, c, b.ID(), "tower")
-		command(t, a, "audit", 0, "rename b to tower")
+		tr.grep(a, "audit", 0, "tower")
 		command(t, b, "config set context.max 8k", 0)
 		wantStatus(t, a.Ask("GET", "/api/v1/audit", ""), http.StatusOK, `"node":"tower"`)
 		if r := b.Generate("m", "hi"); r.Status != http.StatusOK {
@@ -106,19 +107,20 @@ func TestARenamedNodeTakesItsNameToAnotherCluster(t *testing.T) {
 
 func TestARefusedRenameChangesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(3)
 		a, b, third := nodes[0], nodes[1], nodes[2]
 		command(t, a, "config set schedule.weights.b 3", 0)
 		operator := regexp.MustCompile(`omx_[\w-]+`).FindString(command(t, a, "key create --name ann --role operator", 0, "omx_"))
 		const path = "/api/v1/nodes/b/rename"
 		wantStatus(t, a.Ask("POST", path, `{"name":"new"}`, "Authorization", "Bearer "+operator), http.StatusForbidden)
-		wantStatus(t, a.Ask("POST", path, `{}`), http.StatusBadRequest, "empty")
-		wantStatus(t, a.Ask("POST", path, `{"name":"C"}`), http.StatusConflict, "another node is already named c")
-		command(t, a, "rename b <b>x</b>", 1, "is not a valid name", "letters")
-		command(t, a, "rename b "+strings.Repeat("x", 64), 1, "too long")
-		command(t, a, "rename b "+operator, 1, "API key")
-		command(t, a, "rename nobody new", 1, `no node named "nobody"`)
-		command(t, a, "rename b", 2, "NEW-NAME")
+		tr.response("a rename without a name", a.Ask("POST", path, `{}`), http.StatusBadRequest)
+		tr.response("a rename of b to C", a.Ask("POST", path, `{"name":"C"}`), http.StatusConflict)
+		tr.run(a, "rename b <b>x</b>", 1)
+		tr.run(a, "rename b "+strings.Repeat("x", 64), 1)
+		tr.run(a, "rename b "+operator, 1)
+		tr.run(a, "rename nobody new", 1)
+		tr.run(a, "rename b", 2)
 
 		file := filepath.Join(b.Config.Node.DataDir, member.File)
 		if err := os.Rename(file, file+".aside"); err != nil {
@@ -127,7 +129,8 @@ func TestARefusedRenameChangesNothing(t *testing.T) {
 		if err := os.MkdirAll(filepath.Join(file, "obstacle"), 0o700); err != nil {
 			t.Fatal(err)
 		}
-		command(t, a, "rename b new", 1, "b cannot store its new name")
+		tr.mask(`: [^:\n]*FILE.*`, ": ERROR") // the system's own words
+		tr.run(a, "rename b new", 1)
 		if err := os.RemoveAll(file); err != nil {
 			t.Fatal(err)
 		}
@@ -137,11 +140,11 @@ func TestARefusedRenameChangesNothing(t *testing.T) {
 
 		third.Kill()
 		c.Await("c to be dead", func() bool { return a.Sees("c").Condition == cluster.Dead })
-		command(t, a, "rename c new", 1, "c is unreachable", "when it is online")
-		command(t, a, "rename b c", 1, "already named c", "ollamamax remove c")
+		tr.run(a, "rename c new", 1)
+		tr.run(a, "rename b c", 1)
 		b.Isolate()
 		c.Await("b to lose the quorum", func() bool { return b.Sees("a").Condition == cluster.Dead })
-		command(t, b, "rename b new", 1, "no quorum")
+		tr.run(b, "rename b new", 1)
 		b.Rejoin()
 		third.Start()
 		restartAndSettle(c, b)
@@ -178,7 +181,7 @@ func TestANodeWithAWeightInAFileIsNotRenamed(t *testing.T) {
 			s.Config.Schedule.Weights = map[string]float64{"b": 0, "mini": 0}
 			s.Config.Sources = config.Sources{"schedule.weights": "config.yaml:3"}
 		}))[0]
-		command(t, a, "rename b tower", 1, "b would lose its weight", "the configuration file of a", "add a weight for tower")
+		newTranscript(t).run(a, "rename b tower", 1)
 		command(t, a, "rename b mini", 0)
 	})
 }
@@ -210,12 +213,10 @@ func TestANewPCTakesOverTheNameOfTheDeadOneInEitherOrder(t *testing.T) {
 				pc.Start()
 				if joinsFirst {
 					c.Await("gaming-2 to report", func() bool { return a.Sees("gaming-2").DesiredName == "gaming" })
-					const advice = "If gaming-2 replaces gaming, run `ollamamax remove gaming"
-					command(t, a, "doctor", 1, "WARN  gaming-2", advice)
-					if said := setup.MembershipText(pc.Status(), true); !strings.Contains(said, advice) {
-						t.Errorf("install says %q", said)
-					}
-					command(t, a, "remove gaming", 0, "run `ollamamax rename gaming-2 gaming")
+					tr := newTranscript(t)
+					tr.grep(a, "doctor", 1, "^WARN +gaming-2:")
+					tr.add("# what install says on the new PC", setup.MembershipText(pc.Status(), true))
+					command(t, a, "remove gaming", 0, "ollamamax rename gaming-2 gaming")
 					time.Sleep(news)
 					command(t, a, "remove gaming", 1) // a repeated command must not remove the new PC
 					command(t, a, "rename gaming-2 gaming", 0)

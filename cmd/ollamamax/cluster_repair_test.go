@@ -49,30 +49,32 @@ func startWithPatchedOriginal(t *testing.T, c *clustertest.Cluster) (a, b *clust
 
 func TestAPatchedOriginalIsLeftAloneQuietlyUntilItIsRepaired(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a, b, isPatched := startWithPatchedOriginal(t, c)
 		time.Sleep(5 * time.Minute)
 
+		tr.run(a, "models", 0)
+		tr.run(a, "faults", 0)
 		const advice = "`ollamamax repair m` on b"
-		command(t, a, "models", 0, "a b(original)(changed)")
-		faults := command(t, a, "faults", 0, "on b have changed", "may have edited", advice)
 		if _, findings := askNode(t, a, "doctor"); !strings.Contains(findings, advice) {
 			t.Errorf("got from doctor:\n%s\nwant %s", findings, advice)
 		}
-		log := c.Log()
-		if strings.Contains(faults, "too few") || strings.Contains(log, "cannot fetch") || strings.Contains(log, "cannot replace") {
-			t.Errorf("got the faults:\n%s\nand the log:\n%s\nwant no attempt at a repair", faults, log)
+		if log := c.Log(); strings.Contains(log, "cannot fetch") || strings.Contains(log, "cannot replace") {
+			t.Errorf("got the log:\n%s\nwant no attempt at a repair", log)
 		}
 
 		wantStatus(t, b.Ask("POST", "/api/pull", `{"model":"m"}`), http.StatusOK, "success", "ollamamax repair m")
-		command(t, a, "repair m", 0, "the files of m on a are intact")
+		tr.run(a, "repair m", 0)
 		if !isPatched() {
 			t.Fatal("the patch is gone, want it kept until a repair on its machine")
 		}
 
 		a.Kill() // a repair needs no quorum
-		command(t, b, "repair m", 0, "restored 1 of the files of m on b")
-		if models := command(t, b, "models", 0, "b(original)"); isPatched() || strings.Contains(models, "changed") {
-			t.Errorf("got %s, want an intact original", models)
+		tr.run(b, "repair m", 0)
+		tr.mask(`\(offline\)`, "") // b may not have noticed yet that a is gone
+		tr.run(b, "models", 0)
+		if isPatched() {
+			t.Error("the patch is still there, want an intact original")
 		}
 		command(t, b, "audit", 0, "repair m")
 	})
@@ -80,19 +82,20 @@ func TestAPatchedOriginalIsLeftAloneQuietlyUntilItIsRepaired(t *testing.T) {
 
 func TestARepairRefusesBadInputAndChangesNothing(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		_, b, isPatched := startWithPatchedOriginal(t, c)
 
-		command(t, b, "repair", 2, "one MODEL")
-		command(t, b, "repair m m", 2, "one MODEL")
-		command(t, b, "repair other", 1, "b has no model other")
-		command(t, b, "repair m:1:2:3?", 1, "not a valid model name")
+		tr.run(b, "repair", 2)
+		tr.run(b, "repair m m", 2)
+		tr.run(b, "repair other", 1)
+		tr.run(b, "repair m:1:2:3?", 1)
 
 		unaddressed := b.Ask("POST", "/api/v1/models/m/repair", "", "Authorization", "Bearer "+b.Secret(), cluster.UnaddressedHeader, "1")
-		wantStatus(t, unaddressed, http.StatusConflict, "whole cluster")
+		tr.response("a repair that is sent to the cluster's name", unaddressed, http.StatusConflict)
 
 		b.StopEngine()
 		c.Await("b knows that its Ollama is down", func() bool { return b.View().SelfNode().Engine.Condition == cluster.EngineDown })
-		command(t, b, "repair m", 1, "no running Ollama")
+		tr.run(b, "repair m", 1)
 		if !isPatched() {
 			t.Error("the patch is gone, want it kept")
 		}
@@ -101,12 +104,7 @@ func TestARepairRefusesBadInputAndChangesNothing(t *testing.T) {
 
 func TestModelsMarksOriginalsInShortAndLongLists(t *testing.T) {
 	m := api.Model{Replicas: []api.Replica{{Node: "pc", AddedByUser: true, Loaded: true}, {Node: "mini", Damaged: true}}}
-	if got, want := replicasSummary(m), "pc*(original) mini(corrupted)"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
-
+	short := replicasSummary(m)
 	m.Replicas = append(m.Replicas, make([]api.Replica, 28)...)
-	if got, want := replicasSummary(m), "30 (1 corrupted, 1 loaded, 1 original)"; got != want {
-		t.Errorf("got %q, want %q", got, want)
-	}
+	wantOutput(t, "replicas-summary", short+"\n"+replicasSummary(m)+"\n")
 }

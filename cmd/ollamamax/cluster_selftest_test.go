@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -8,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"regexp"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -25,14 +27,21 @@ func timedEngines(s *clustertest.Setup) {
 	s.Engine.Prefill, s.Engine.TokenGap, s.Engine.Truncates = 500, time.Duration(s.Index+1)*20*time.Millisecond, true
 }
 
-// wantRows runs the command, and looks for rows whose cells are one space apart.
-func wantRows(t *testing.T, n *clustertest.Node, line string, status int, rows ...string) {
+// wantCheck runs a self-test that must succeed, and requires a check such as "a prompt passed".
+func wantCheck(t *testing.T, n *clustertest.Node, line, want string) {
 	t.Helper()
-	output := command(t, n, line, status)
-	for _, row := range rows {
-		if !strings.Contains(strings.Join(strings.Fields(output), " "), row) {
-			t.Errorf("no %q in:\n%s", row, output)
-		}
+	var report api.Selftest
+	output := command(t, n, line+" --json", 0)
+	if err := json.Unmarshal([]byte(output), &report); err != nil {
+		t.Fatal(err, output)
+	}
+
+	var got []string
+	for _, check := range report.Checks {
+		got = append(got, cmp.Or(check.Node, "cluster")+" "+check.Name+" "+check.Result)
+	}
+	if !slices.Contains(got, want) {
+		t.Errorf("%s: got %q, want %q", line, got, want)
 	}
 }
 
@@ -47,7 +56,7 @@ func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
 			s.Machine = machinetest.Mac().System()
 		})
 		var report api.Selftest
-		output := command(t, nodes[0], "selftest --json", 0, "a began a response, and b finished it")
+		output := command(t, nodes[0], "selftest --json", 0)
 		if err := json.Unmarshal([]byte(output), &report); err != nil || report.Passed != 12 {
 			t.Fatal(err, output)
 		}
@@ -117,12 +126,13 @@ func TestSelftestFindsTheLargestWindowQuicklyOnSlowNodes(t *testing.T) {
 
 func TestSelftestLeavesPinnedModelsAndBusyNodesAlone(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, timedEngines, clustertest.Models("m", "pinned"), func(s *clustertest.Setup) {
 			s.Engine.MaxLoadedModels, s.Engine.Models[0].Size, s.Engine.Models[1].Size = 1, 100_000, 200_000
 		})[0]
 		wantStatus(t, a.Ask("POST", "/api/generate", `{"model":"pinned","keep_alive":-1,"options":{"num_ctx":2048}}`), 200)
-		wantRows(t, a, "selftest m", 0, "a prompt skipped loading m:latest could evict pinned", "inference was not tested")
-		wantRows(t, a, "selftest", 0, "Testing a: speed", "a prompt passed pinned", "a long-prompt passed", "a kv-cache skipped")
+		tr.run(a, "selftest m", 0)
+		tr.run(a, "selftest", 0)
 		time.Sleep(10 * time.Minute)
 		if len(a.Sees("a").Loaded) != 1 || a.Engine.Stats().Loads != 1 {
 			t.Errorf("the pinned model has not stayed: %+v", a.Engine.Stats())
@@ -131,22 +141,22 @@ func TestSelftestLeavesPinnedModelsAndBusyNodesAlone(t *testing.T) {
 		done := make(chan clustertest.Response)
 		go func() { done <- a.Ask("POST", "/api/generate", `{"model":"pinned","prompt":"x","keep_alive":"1h"}`) }()
 		time.Sleep(news)
-		wantRows(t, a, "selftest", 0, "a prompt skipped a is busy")
+		tr.grep(a, "selftest", 0, "^a +prompt")
 		wantStatus(t, <-done, 200)
-		wantRows(t, a, "selftest m", 0, "could evict pinned") // it is no longer pinned, but has just been used
+		tr.grep(a, "selftest m", 0, "^a +prompt") // it is no longer pinned, but has just been used
 	})
 }
 
 func TestSelftestGivesARemedyForEachFailureAndSkipsASleeper(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(4, timedEngines, func(s *clustertest.Setup) { s.Engine.MaxContextOnGPU, s.Config.Sleep.Wake = 1024, s.Index == 3 })
 		nodes[1].Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultError500})
 		nodes[2].PowerOff()
 		nodes[3].PowerOff()
 		time.Sleep(time.Minute)
-		wantRows(t, nodes[0], "selftest", 1, "a gpu FAILED only 50% of the model is on the GPU Use a smaller model",
-			"b prompt FAILED", "the engine's log", "c prompt FAILED it is unreachable", "d prompt skipped it is asleep",
-			"cluster links passed", "cluster failover skipped", "3 failed")
+		tr.mask(`\([ab] to [ab]\)`, "(NODE to NODE)") // both directions of the link take equally long
+		tr.run(nodes[0], "selftest", 1)
 	})
 }
 
@@ -154,7 +164,7 @@ func TestSelftestFailsForANodeThatGeneratesGarbage(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(2, timedEngines)
 		nodes[1].Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultRepeat})
-		wantRows(t, nodes[0], "selftest", 1, "a prompt passed", "b prompt FAILED the model generated garbage", "reboot b")
+		newTranscript(t).grep(nodes[0], "selftest", 1, "^[ab] +prompt")
 	})
 }
 
@@ -178,12 +188,13 @@ func TestSelftestFailsIfAResponseCannotMove(t *testing.T) {
 
 func TestAnInterruptedSelftestUnloadsItsModelUnlessAClientHasUsedIt(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, timedEngines)[0]
 		for clients := range 2 {
 			ctx, cancel := context.WithCancel(t.Context())
 			go a.AskContext(ctx, "POST", "/api/v1/selftest", "{}", "Authorization", "Bearer "+a.Secret())
 			time.Sleep(time.Second / 2)
-			command(t, a, "selftest", 1, "already running")
+			tr.run(a, "selftest", 1)
 			if clients > 0 {
 				wantStatus(t, a.Generate("m", "x"), 200)
 			}
@@ -198,11 +209,12 @@ func TestAnInterruptedSelftestUnloadsItsModelUnlessAClientHasUsedIt(t *testing.T
 
 func TestSelftestSaysWhatToDoWithoutASuitableModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.Models[0].Embedding = true })[0]
-		command(t, a, "selftest", 1, "no node has a model that generates text", "ollamamax pull")
-		command(t, a, "selftest m", 1, "is an embedding")
-		command(t, a, "selftest absent", 1, `no node has the model "absent"`)
-		command(t, a, "selftest one two", 2, "at most one MODEL")
+		tr.run(a, "selftest", 1)
+		tr.run(a, "selftest m", 1)
+		tr.run(a, "selftest absent", 1)
+		tr.run(a, "selftest one two", 2)
 	})
 }
 
@@ -220,7 +232,7 @@ func TestSelftestsFailoverKeepsEachModelsKeepAlive(t *testing.T) {
 				body := strings.NewReader(`{"model":"m","options":{"num_ctx":2048},"keep_alive":` + keepAlive + `}`)
 				engine.ServeHTTP(httptest.NewRecorder(), httptest.NewRequest("POST", "http://localhost/api/generate", body))
 			}
-			wantRows(t, nodes[0], "selftest", 0, "cluster failover passed")
+			wantCheck(t, nodes[0], "selftest", "cluster failover passed")
 			for _, want := range []int{1, atTheEnd} {
 				time.Sleep(6 * time.Minute)
 				for _, n := range nodes {
@@ -236,13 +248,14 @@ func TestSelftestsFailoverKeepsEachModelsKeepAlive(t *testing.T) {
 
 func TestSelftestLoadsNoVariantOfALoadedModel(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, timedEngines, clustertest.Models("m", "variant", "other"), func(s *clustertest.Setup) {
 			s.Engine.Models[0].Size, s.Engine.Models[1].Size, s.Engine.Models[2].Size = 100_000, 100_050, 200_000
 		})[0]
 		wantStatus(t, a.Generate("variant", "x"), 200)
 		time.Sleep(2 * time.Minute)
-		wantRows(t, a, "selftest other", 0, "a prompt passed other", "a context skipped a larger window could disturb variant")
-		wantRows(t, a, "selftest", 0, "a prompt passed variant", "a context skipped a larger window could disturb variant")
+		tr.grep(a, "selftest other", 0, "^a +(prompt|context)")
+		tr.grep(a, "selftest", 0, "^a +(prompt|context)")
 	})
 }
 
@@ -265,18 +278,18 @@ func TestSelftestPromptsAHostedServiceOnlyWithANamedModel(t *testing.T) {
 			}
 		})[0]
 		prompts.Store(0)
-		wantRows(t, a, "selftest", 0, "a prompt skipped it may charge")
+		newTranscript(t).grep(a, "selftest", 0, "^a +prompt")
 		if prompts.Load() > 0 {
 			t.Errorf("the service got %d prompts", prompts.Load())
 		}
-		wantRows(t, a, "selftest m", 0, "a prompt passed")
+		wantCheck(t, a, "selftest m", "a prompt passed")
 	})
 }
 
 func TestSelftestSaysThatASlowEngineMayHaveOtherClients(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.TokenGap = 6 * time.Second })[0]
-		wantRows(t, a, "selftest", 1, "no complete response within 5m", "uses this engine directly")
+		wantParts(t, newTranscript(t).grep(a, "selftest", 1, "^a +prompt"), "5m")
 	})
 }
 
@@ -287,9 +300,12 @@ func TestSelftestCountsEachPromptOnceAndIsNotTimedWithItsRateLimit(t *testing.T)
 		for range 5 { // from now on, each prompt waits up to 12 s
 			wantStatus(t, a.Ask("POST", "/api/generate", `{"model":"absent","prompt":"x"}`, "Authorization", "Bearer "+key), 404)
 		}
-		output := command(t, a, "selftest --token "+key, 0, "b finished it")
-		_, rest, _ := strings.Cut(output, "began to respond after ")
-		if took, err := time.ParseDuration(strings.Fields(rest)[0]); err != nil || took > time.Second {
+		output := newTranscript(t).grep(a, "selftest --token "+key, 0, "^(a +prompt|cluster +failover)")
+		timeToFirstToken := regexp.MustCompile(`(?m)^a +prompt .*?([\d.]+[mµ]?s)\b`).FindStringSubmatch(output)
+		if timeToFirstToken == nil {
+			t.Fatalf("the prompt check has no duration:\n%s", output)
+		}
+		if took, err := time.ParseDuration(timeToFirstToken[1]); err != nil || took > time.Second {
 			t.Errorf("the wait counts as the engine's time:\n%s", output)
 		}
 		var list api.UsageList
@@ -304,10 +320,11 @@ func TestSelftestCountsEachPromptOnceAndIsNotTimedWithItsRateLimit(t *testing.T)
 
 func TestSelftestStopsAtAQuotaAndStillUnloads(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, timedEngines)[0]
 		key := regexp.MustCompile(`omx_\w+`).FindString(command(t, a, "key create --name ann --role operator --limit 2/d", 0))
-		wantRows(t, a, "selftest --token "+key, 1, "a speed passed", "0 failed", "did not finish", "daily quota", "--token")
-		wantRows(t, a, "selftest --token "+key, 1, "daily quota")
+		tr.run(a, "selftest --token "+key, 1)
+		tr.run(a, "selftest --token "+key, 1)
 		time.Sleep(news)
 		if loaded, loads := len(a.Sees("a").Loaded), a.Engine.Stats().Loads; loaded > 0 || loads != 1 {
 			t.Errorf("%d models are loaded after %d loads", loaded, loads)
@@ -327,8 +344,9 @@ func TestSelftestWithoutAKeyCountsAgainstItsAddress(t *testing.T) {
 
 func TestAnInterruptedSelftestPrintsItsFinishedChecks(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, timedEngines, func(s *clustertest.Setup) { s.Engine.Prefill = 10 })[0]
-		for flag, want := range map[string]string{"--json=false": "0 failed", "--json": `"incomplete":true`} {
+		for _, flag := range []string{"--json=false", "--json"} {
 			ctx, cancel := context.WithCancel(context.WithValue(t.Context(), networkKey{}, a.Host))
 			time.AfterFunc(10*time.Second, cancel) // during the speed check
 			var out, stderr strings.Builder
@@ -336,12 +354,10 @@ func TestAnInterruptedSelftestPrintsItsFinishedChecks(t *testing.T) {
 			program.SetArgs([]string{"selftest", flag, "--api", a.URL(), "--token", a.Secret()})
 			program.SetOut(&out)
 			program.SetErr(&stderr)
-			if status := execute(ctx, program); status != 1 || !strings.Contains(stderr.String(), "was interrupted") {
+			if status := execute(ctx, program); status != 1 {
 				t.Errorf("%s: status %d: %s", flag, status, &stderr)
 			}
-			if got := out.String(); strings.Count(got, "began to respond") != 1 || !strings.Contains(got, want) {
-				t.Errorf("%s: %q", flag, got)
-			}
+			tr.add("# selftest "+flag+", interrupted", out.String()+stderr.String())
 			time.Sleep(time.Minute)
 		}
 	})

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"fmt"
 	"strings"
 	"testing"
 	"time"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 	"github.com/ollamamax/ollamamax/internal/machine/machinetest"
@@ -21,32 +23,32 @@ func TestRequestsShowsThePositionInTheQueue(t *testing.T) {
 
 		clienttest.AskAll(t.Context(), n.HTTP(), n.URL(), clienttest.Mixed(6, "m", 100))
 		time.Sleep(time.Second)
-		if output := command(t, n, "requests", 0, "waiting, position 1", "waiting, position 5"); strings.Contains(output, "position 6") {
-			t.Errorf("none runs:\n%s", output)
+		wantField(t, n, "requests", "requests.#.place|#", "5")
+		for position := 1; position <= 5; position++ {
+			wantField(t, n, "requests", fmt.Sprintf("requests.#(place==%d).state", position), api.RequestWaiting)
 		}
+		newTranscript(t).grep(n, "requests", 0, " 5  ")
 	})
 }
 
 func TestANodeWithoutAnEngineSaysSoAndStillServes(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		n := c.New()
 		n.StopEngine()
 		n.Start()
 		wantStatus(t, n.Ask("GET", "/api/v1/health", ""), 503, `"engine":"down"`)
-		for path, want := range map[string]string{
-			"/api/chat":            `{"error":"no node can serve this request, because no suitable engine is running`,
-			"/v1/chat/completions": `{"error":{"message":"no node can serve this`,
-			"/v1/messages":         `{"type":"error","error":{"type":"overloaded_error","message":"no node can serve this`,
-		} {
+		for _, path := range []string{"/api/chat", "/v1/chat/completions", "/v1/messages"} {
 			r := n.Ask("POST", path, `{"model":"m","messages":[{"role":"user","content":"x"}],"max_tokens":1}`)
-			if r.Status != 503 || !strings.HasPrefix(r.Body, want) || r.Header.Get("Retry-After") == "" {
-				t.Errorf("%s: %v", path, r)
+			tr.response("POST "+path, r, 503)
+			if r.Header.Get("Retry-After") == "" {
+				t.Errorf("%s: got %v, want a Retry-After header", path, r)
 			}
 		}
 		if r := n.Ask("GET", "/api/tags", ""); r.Status != 200 || r.Body != `{"models":[]}` {
 			t.Errorf("tags: %v", r)
 		}
-		command(t, n, "status", 0, "ollama is not running")
+		tr.grep(n, "status", 0, "^a:")
 	})
 }
 
@@ -80,9 +82,9 @@ func TestTheOwnersHoursAndGamesKeepANodeOut(t *testing.T) {
 				wantServed(t, n, "m", a)
 			}
 		}
-		command(t, a, "nodes", 0, "not during "+hours)
+		command(t, a, "nodes", 0, hours)
 		explained := a.Ask("POST", "/api/v1/schedule/explain", `{"model":"m","prompt":"x"}`)
-		if why := gjson.Get(explained.Body, `candidates.#(node=="b").why`).Str; !strings.Contains(why, "not during") {
+		if why := gjson.Get(explained.Body, `candidates.#(node=="b").why`).Str; !strings.Contains(why, hours) {
 			t.Errorf("explain says of a node that is out: %v", explained)
 		}
 	})
@@ -90,30 +92,32 @@ func TestTheOwnersHoursAndGamesKeepANodeOut(t *testing.T) {
 
 func TestDrainForAWhile(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(2)
 		a, b := nodes[0], nodes[1]
-		command(t, b, "drain", 2, "one NODE")
-		command(t, b, "drain --for 3h --copy", 2, "only one of the two")
+		tr.run(b, "drain", 2)
+		tr.run(b, "drain --for 3h --copy", 2)
 		c.Load("m", b)
-		command(t, b, "drain --for 3h", 0, "b is reserved for 3h")
+		tr.run(b, "drain --for 3h", 0)
 		time.Sleep(10 * time.Second)
-		command(t, a, "status", 0, "b: m:latest stays loaded, because it may be the owner's: `ollamamax stop m:latest")
-		command(t, a, "nodes", 0, "reserved until")
+		tr.grep(a, "status", 0, "^b:")
+		tr.grep(a, "nodes", 0, "^b:")
 		wantServed(t, b, "m", a)
-		command(t, a, "drain b", 0, "draining b")
-		command(t, a, "undrain b", 0, "b accepts requests again")
+		tr.run(a, "drain b", 0)
+		tr.run(a, "undrain b", 0)
 	})
 }
 
 func TestARevocationNamesTheNodesThatMissedIt(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		nodes := c.Start(3)
 		a := nodes[0]
 		command(t, a, "key create --name ann", 0, "omx_")
 		command(t, a, "key create --name bob", 0, "omx_")
 		nodes[2].PowerOff()
-		command(t, a, "key revoke ann", 0, "has not reached c yet")
-		command(t, a, "user remove bob", 0, "has not reached c yet")
+		tr.run(a, "key revoke ann", 0)
+		tr.run(a, "user remove bob", 0)
 	})
 }
 

@@ -12,6 +12,7 @@ func asOllama040(s *clustertest.Setup) { s.Engine.UnloadsReplaced = true }
 
 func TestStopSaysThatAModelIsStillGenerating(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		a := c.Start(1, func(s *clustertest.Setup) { s.Engine.TokenGap = time.Second })[0]
 		command(t, a, "config set schedule.aliases.best m", 0)
 		ended := make(chan clustertest.Response)
@@ -20,11 +21,11 @@ func TestStopSaysThatAModelIsStillGenerating(t *testing.T) {
 		}()
 		time.Sleep(3 * time.Second)
 
-		command(t, a, "stop m", 0, "m is still loaded on a", "running responses")
-		command(t, a, "stop best", 0, "best is still loaded on a")
+		tr.run(a, "stop m", 0)
+		tr.run(a, "stop best", 0)
 		<-ended
 		c.Load("m", a)
-		command(t, a, "stop m", 0, "unloaded m")
+		tr.run(a, "stop m", 0)
 	})
 }
 
@@ -90,7 +91,7 @@ func TestAnUpdateUnloadsTheOldVersionOfAPreloadedModel(t *testing.T) {
 func TestStopUnloadsEveryVersionOfAModel(t *testing.T) {
 	simulateLibrary(t, func(l *library) {
 		l.loadBothVersions()
-		command(l.t, l.a, "stop m", 0, "unloaded m")
+		command(l.t, l.a, "stop m", 0)
 		l.wantLoaded()
 	}, asOllama040)
 }

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
@@ -30,14 +32,15 @@ func TestRmEverywhereDeletesOnlyWhatWasConfirmed(t *testing.T) {
 
 func TestAnAdminRotatesTheirOwnKey(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		tr := newTranscript(t)
 		n := c.Start(2)[1]
 		keyIn := regexp.MustCompile(`omx_\w+`).FindString
 		first := keyIn(command(t, n, "key create ann --role admin --limit 5/d", 0))
-		second := keyIn(command(t, n, "key rotate ann --token "+first, 0, "is revoked."))
+		second := keyIn(tr.run(n, "key rotate ann --token "+first, 0))
 		command(t, n, "key list --token "+first, 1)
-		third := keyIn(command(t, n, "key rotate ann --grace 1h --token "+second, 0, "works until"))
+		third := keyIn(tr.run(n, "key rotate ann --grace 1h --token "+second, 0))
 		command(t, n, "key list --token "+second, 0)
-		command(t, n, "key create ann --token "+third, 0, "role user, limit 5/d")
+		tr.run(n, "key create ann --token "+third, 0)
 	})
 }
 
@@ -48,7 +51,9 @@ func TestARestoreKeepsASettingThatIsSpelledDifferentlyNow(t *testing.T) {
 		backup := n.Ask("POST", "/api/v1/backup", "")
 		command(t, n, "config unset context.models.m", 0)
 		command(t, n, "config set context.models.m:latest 16k", 0)
-		wantStatus(t, n.Ask("POST", "/api/v1/restore", backup.Body), 200, "has another value now")
+		restored := n.Ask("POST", "/api/v1/restore", backup.Body)
+		wantStatus(t, restored, 200)
+		newTranscript(t).add("# the settings in the response to the restore", gjson.Get(restored.Body, "settings").Raw)
 		command(t, n, "config get context.models", 0, "16k")
 	})
 }

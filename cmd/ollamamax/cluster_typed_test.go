@@ -2,6 +2,7 @@ package main
 
 import (
 	"context"
+	"fmt"
 	"io"
 	"runtime"
 	"strings"
@@ -15,25 +16,29 @@ import (
 func TestADashReadsASecretFromStandardInput(t *testing.T) {
 	n := startRoutes(t, map[string]string{"POST /api/v1/engines": "{}"})
 	t.Setenv("OLLAMAMAX_API", n.URL)
+	tr := newTranscript(t)
 	for _, tc := range []struct {
 		line, stdin string
 		status      int
-		want        string // in the output, or in the request
+		sent        string // in the request
 	}{
-		{"status --token -", "\n", exitUsage, "has no API key"},
-		{"status --token -", strings.Repeat("x", maxPipedSecret+1), exitUsage, "has no API key"},
-		{"status --token -", "k\x00e\x00y\x00", 1, "UTF-16 without a byte order mark"},
-		{"serve --join - --config /no/such/file", "", exitUsage, "has no join token"},
-		{"install --join -", "omx1-abc\n", exitUsage, "incomplete"},
-		{"restore - --token -", "x", exitUsage, "only one value"},
-		{"engine add box:1 --api-key-file - --token -", "x", exitUsage, "only one value"},
+		{"status --token -", "\n", exitUsage, ""},
+		{"status --token -", strings.Repeat("x", maxPipedSecret+1), exitUsage, ""},
+		{"status --token -", "k\x00e\x00y\x00", 1, ""},
+		{"serve --join - --config /no/such/file", "", exitUsage, ""},
+		{"install --join -", "omx1-abc\n", exitUsage, ""},
+		{"restore - --token -", "x", exitUsage, ""},
+		{"engine add box:1 --api-key-file - --token -", "x", exitUsage, ""},
 		{"engine add box:1 --api-key-file -", "API_KEY=sk-1\n", 0, `"api_key":"sk-1"`},
 		{"engine add box:1 --api-key -", "", 0, `"api_key":"-"`}, // a common placeholder for engines that need no key
 	} {
 		var out strings.Builder
 		status := runPiped(t.Context(), tc.stdin, &out, strings.Fields(tc.line)...)
-		if status != tc.status || !strings.Contains(out.String()+n.body, tc.want) {
+		if status != tc.status || !strings.Contains(n.body, tc.sent) {
 			t.Errorf("%s: status %d, %q, sent %q", tc.line, status, &out, n.body)
+		}
+		if status != 0 {
+			tr.add(fmt.Sprintf("$ ollamamax %s <<< %.12q", tc.line, tc.stdin), out.String())
 		}
 	}
 }
@@ -62,7 +67,7 @@ func TestConnectReadsItsKeyAndAddressAsOtherCommandsDo(t *testing.T) {
 			args := []string{"connect", a.URLFromOutside(), "--token", "-", "--listen", typed, "--data-dir", t.TempDir()}
 			status := runPiped(ctx, asUTF16(key.Key+"\n"), &out, args...)
 			cancel()
-			if status != 0 || !strings.Contains(out.String(), "is at http://127.0.0.1:"+port) {
+			if status != 0 || !strings.Contains(out.String(), "http://127.0.0.1:"+port) {
 				t.Errorf("--listen %s: status %d: %s", typed, status, &out)
 			}
 		}

@@ -11,7 +11,7 @@ func TestUsageNamesClientsWithoutAKeyAndKeepsStandardErrorEmpty(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(2, clustertest.Models("m"))
 		a := nodes[0]
-		command(t, a, "usage", 0, "No requests")
+		newTranscript(t).run(a, "usage", 0)
 
 		for _, n := range nodes {
 			wantStatus(t, n.Generate("m", "x"), 200)
