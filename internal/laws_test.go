@@ -4,7 +4,9 @@ package internal_test
 import (
 	"go/parser"
 	"go/token"
+	"io/fs"
 	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -14,217 +16,157 @@ import (
 
 const ours = "github.com/ollamamax/ollamamax/"
 
-// mayImport lists which of our packages each package may import. Components share only data types. Package node
-// gives each one what it needs of the others.
-var mayImport = map[string][]string{
-	"internal/cluster":                  {},
-	"internal/netx":                     {},
-	"internal/lib/atomicfile":           {}, // files only
-	"internal/engine/slotfolder":        {"internal/lib/atomicfile"},
-	"internal/lib/input":                {}, // text only
-	"internal/lib/bounded":              {},
-	"internal/lib/gguffile":             {},
-	"internal/lib/plaintext":            {},
-	"internal/lib/sharedfile":           {},
-	"internal/lib/periodic":             {},
-	"internal/netx/hostaddr":            {},
-	"internal/config/settings":          {"internal/api", "internal/cluster", "internal/config", "internal/lib/atomicfile"},
-	"internal/api":                      {"internal/cluster"},
-	"internal/access":                   {"internal/netx/hostaddr", "internal/cluster", "internal/lib/input", "internal/api", "internal/lib/atomicfile"},
-	"internal/split":                    {"internal/cluster", "internal/engine", "internal/lib/rawjson"}, // a split model has an engine of its own
-	"internal/engine/runner":            {},
-	"internal/engine/manifestwatch":     {},
-	"internal/promptcache/delta":        {},
-	"internal/promptcache":              {"internal/cluster", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/promptcache/delta", "internal/engine/runner", "internal/engine/slotfolder"},
-	"internal/engine":                   {"internal/logfile", "internal/cluster", "internal/engine/manifestwatch", "internal/engine/runner", "internal/engine/slotfolder", "internal/lib/atomicfile", "internal/lib/process", "internal/models/gguf", "internal/rerank", "internal/netx/httppool", "internal/netx/socket"},
-	"internal/fallback":                 {"internal/cluster", "internal/lib/atomicfile", "internal/dialect", "internal/lib/rawjson"},
-	"internal/netx/localname":           {}, // mDNS only
-	"internal/history":                  {"internal/cluster", "internal/mesh/peercall", "internal/api"},
-	"internal/ledger":                   {"internal/cluster", "internal/mesh/peercall", "internal/api", "internal/lib/atomicfile"},
-	"internal/gateway":                  {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/lib/rawjson", "internal/dialect/translate", "internal/gateway/failover", "internal/gateway/resume", "internal/gateway/local", "internal/gateway/catalog", "internal/rerank"},
-	"internal/gateway/catalog":          {"internal/cluster", "internal/lib/rawjson"},
-	"internal/gateway/local":            {"internal/cluster", "internal/lib/rawjson", "internal/gateway/resume", "internal/dialect/native", "internal/window", "internal/gateway/local/residency", "internal/gateway/local/gpufit", "internal/gateway/local/checkpoint", "internal/rerank", "internal/dialect/translate"},
-	"internal/gateway/local/checkpoint": {},
-	"internal/gateway/local/gpufit":     {"internal/cluster"},
-	"internal/gateway/local/residency":  {"internal/cluster"},
-	"internal/gateway/failover":         {"internal/cluster"},
-	"internal/control":                  {"internal/history", "internal/fault/incident", "internal/cluster", "internal/api", "internal/control/backup", "internal/doctor"},
-	"internal/schedule":                 {"internal/cluster"},
-	// The wire forms of responses, and how the rest of one is asked for: values only.
-	"internal/lib/rawjson":    {},
-	"internal/dialect":        {"internal/lib/rawjson"},
-	"internal/dialect/compat": {},
-	"internal/dialect/native": {"internal/lib/rawjson"},
-	"internal/gateway/resume": {"internal/cluster", "internal/dialect/native", "internal/lib/rawjson"},
-	// A request in another API format.
-	"internal/dialect/translate": {"internal/lib/rawjson"},
-	// Backups, and what a restore changes: values only.
-	"internal/control/backup": {"internal/cluster", "internal/api"},
-	// Whether the owner lets the cluster have this machine, which is asked of the machine.
-	"internal/schedule/availability": {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/lib/telemetry":         {},
-	"internal/netx/httppool":         {}, // connections only
-	"internal/netx/socket":           {},
-	"internal/lib/process":           {}, // of the machine
-	"internal/mesh":                  {"internal/cluster", "internal/netx/socket", "internal/lib/atomicfile", "internal/netx/hostaddr"},
-	"internal/mesh/heartbeat":        {"internal/cluster", "internal/mesh"},
-	"internal/mesh/links":            {"internal/cluster", "internal/mesh"},
-	"internal/mesh/meshtest":         {"internal/cluster", "internal/mesh"},
-	"internal/mesh/dnstest":          {},
-	"internal/consensus":             {"internal/cluster"},
-	// One file of a model in pieces, and its way between nodes.
-	"internal/models/blob":     {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/models/exchange": {"internal/cluster", "internal/models/blob"},
-	// Inside fault only leftward: anomaly, signals, health, incident, predict, heal.
-	"internal/fault/anomaly":       {},
-	"internal/fault/signals":       {"internal/cluster"}, // what a machine tells about itself
-	"internal/fault/predict":       {"internal/cluster", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/fault/incident"},
-	"internal/fault/heal":          {"internal/cluster", "internal/api", "internal/lib/atomicfile"},
-	"internal/fault/webhook":       {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/fault/garbage":       {"internal/cluster"},
-	"internal/fault/health":        {"internal/cluster"},
-	"internal/fault/incident":      {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/machine":             {"internal/cluster"},
-	"internal/machine/machinetest": {"internal/cluster", "internal/cluster/abilitytest", "internal/machine"},
-	"internal/cluster/abilitytest": {"internal/cluster"},
-	"internal/member/presence":     {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/member/admission":    {"internal/cluster"},
-	"internal/netx/connections":    {}, // of net/http only
-	"internal/member/join":         {"internal/cluster"},
-	"internal/split/lend":          {"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/machine", "internal/mesh/peercall", "internal/lib/process"},
-	"internal/selftest":            {"internal/cluster", "internal/api"},
-	"internal/rerank":              {"internal/lib/gguffile", "internal/lib/rawjson"},
-	"internal/window":              {"internal/cluster"},
-	"internal/portkeeper":          {"internal/cluster", "internal/netx/hostaddr"},
-	"internal/wake":                {"internal/cluster"},
-	"internal/view":                {"internal/cluster", "internal/lib/atomicfile"},
-	"internal/config":              {"internal/netx/socket", "internal/history", "internal/cluster", "internal/lib/input", "internal/access", "internal/engine", "internal/gateway", "internal/ledger", "internal/mesh", "internal/models", "internal/portkeeper", "internal/promptcache", "internal/schedule", "internal/schedule/availability", "internal/lib/telemetry", "internal/wake", "internal/window"},
-	"internal/node":                {"*"},
-	"internal/page":                {}, // files only
-	"internal/service":             {"internal/cluster", "internal/lib/atomicfile", "internal/supervisor", "internal/portkeeper", "internal/lib/detached", "internal/lib/com"},
-	"internal/firewall":            {"internal/lib/com"},
-	"internal/doctor":              {"internal/cluster", "internal/api", "internal/firewall"}, // values only
-	"cmd/ollamamax":                {"internal/setup", "internal/firewall", "internal/netx/socket", "internal/history", "internal/node", "internal/portkeeper", "internal/portproxy", "internal/supervisor", "internal/connect", "internal/report", "internal/logfile", "internal/config/settings", "internal/engine", "internal/datadir", "internal/member", "internal/doctor", "internal/config", "internal/lib/input", "internal/api", "internal/control/backup", "internal/cluster", "internal/lib/telemetry", "internal/service", "internal/lib/atomicfile", "internal/fault/anomaly", "internal/netx/hostaddr", "internal/demo", "internal/engine/slotfolder"},
-
-	// The installer.
-	"internal/setup": {
-		"internal/api", "internal/cluster", "internal/config", "internal/connect", "internal/datadir", "internal/doctor", "internal/engine",
-		"internal/engine/slotfolder", "internal/firewall", "internal/lib/atomicfile", "internal/lib/input", "internal/logfile",
-		"internal/member", "internal/netx/hostaddr", "internal/node", "internal/portkeeper", "internal/service", "internal/supervisor",
-	},
-
-	// A client of a cluster, with the gateway's failover loop.
-	"internal/connect": {"internal/cluster", "internal/api", "internal/access", "internal/gateway", "internal/lib/atomicfile", "internal/lib/input", "internal/netx/hostaddr", "internal/netx/socket"},
-
-	// The process that holds Ollama's port. It must work without the node's settings and data.
-	"internal/portproxy": {"internal/access", "internal/portkeeper", "internal/netx/connections"},
-
-	// The parent of a per-user node on Windows.
-	"internal/supervisor":   {"internal/lib/atomicfile", "internal/lib/detached", "internal/portkeeper", "internal/portproxy"},
-	"internal/lib/detached": {"internal/lib/com"},
-	"internal/lib/com":      {},
-
-	// The demo starts whole nodes as processes.
-	"internal/demo": {
-		"internal/cluster", "internal/api", "internal/datadir", "internal/member", "internal/node", "internal/service",
-		"internal/lib/input", "internal/lib/tinymodel",
-	},
-
-	// Bug reports.
-	"internal/logfile": {},
-	"internal/report":  {"internal/cluster", "internal/api", "internal/logfile", "internal/machine"},
-
-	// How the components of different nodes call each other.
-	"internal/mesh/peercall": {"internal/cluster", "internal/netx/httppool"},
-	"internal/lib/progress":  {}, // records of a pull, for several listeners
-	// A node's place in its cluster. member drives the parts that make a cluster.
-	"internal/member": {
-		"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/mesh/peercall",
-		"internal/member/admission", "internal/consensus", "internal/member/join", "internal/mesh", "internal/view",
-	},
-	"internal/control/gauges": {"internal/cluster", "internal/api", "internal/fault/incident"}, // values only
-	"internal/control/survey": {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/mesh", "internal/mesh/links"},
-	"internal/datadir":        {"internal/logfile", "internal/engine", "internal/lib/atomicfile", "internal/consensus", "internal/split/lend", "internal/member", "internal/engine/slotfolder"}, // for the names of their files
-	"internal/split/planner":  {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/split"},
-	// The leader's work. Placement knows what is agreed and told, no files.
-	"internal/plan":           {"internal/cluster", "internal/api", "internal/mesh/peercall", "internal/lib/progress", "internal/plan/placement"},
-	"internal/plan/placement": {"internal/cluster"},
-
-	// Of models: manifest has the nouns, and models joins the others.
-	"internal/models": {
-		"internal/cluster", "internal/api", "internal/lib/atomicfile", "internal/mesh/peercall", "internal/lib/progress", "internal/models/blob", "internal/models/check", "internal/models/exchange", "internal/models/install",
-		"internal/models/folder", "internal/models/gguf", "internal/models/manifest", "internal/models/owner", "internal/models/registry", "internal/models/stock", "internal/models/supply", "internal/models/upstream",
-		"internal/models/scoring", "internal/rerank", "internal/engine/manifestwatch",
-	},
-	"internal/models/manifest":     {"internal/cluster"},
-	"internal/models/registry":     {"internal/models/manifest", "internal/netx/hostaddr"},
-	"internal/models/upstream":     {"internal/models/manifest"},
-	"internal/models/install":      {"internal/cluster", "internal/models/manifest"},
-	"internal/models/folder":       {"internal/models/manifest"},
-	"internal/models/gguf":         {"internal/lib/gguffile", "internal/models/manifest", "internal/cluster"},
-	"internal/models/registrytest": {"internal/models/manifest"},
-	"internal/models/scoring":      {"internal/cluster", "internal/lib/atomicfile", "internal/models/blob", "internal/models/install", "internal/models/manifest", "internal/rerank"},
-	"internal/models/check":        {"internal/models/blob"},
-	"internal/models/owner":        {"internal/cluster", "internal/lib/atomicfile", "internal/models/folder", "internal/models/manifest"},
-	"internal/models/stock":        {"internal/cluster", "internal/lib/atomicfile", "internal/models/blob", "internal/models/check", "internal/models/folder", "internal/models/gguf", "internal/models/manifest"},
-	"internal/models/supply":       {"internal/cluster", "internal/mesh/peercall", "internal/models/blob", "internal/models/exchange", "internal/models/manifest", "internal/models/upstream"},
-
-	"internal/clustertest":                  {"*"},
-	"internal/netx/memnet":                  {},
-	"internal/lib/testenv":                  {},
-	"internal/lib/tinymodel":                {"internal/lib/gguffile"},
-	"internal/lib/tinymodel/testmodels":     {"internal/lib/tinymodel"},
-	"internal/engine/enginetest":            {"internal/engine/runner", "internal/engine/enginetest/sched"},
-	"internal/engine/enginetest/sched":      {},
-	"internal/clustertest/exemption":        {},
-	"internal/clustertest/seeds":            {"internal/clustertest/exemption"},
-	"internal/clustertest/clienttest":       {},
-	"internal/engine/enginetest/fakeengine": {"internal/engine/enginetest"},
+// importRule forbids some packages to import others directly. Tests, and the packages whose name
+// ends in "test", may import anything.
+type importRule struct {
+	from, to patterns
+	reason   string
+	// acrossFolders permits the imports within one folder of internal/, such as models.
+	acrossFolders bool
+	except        []importException
 }
 
-// anybodyMayImport are the tools for input from outside, files, child processes and repeated work, and the names of routes and features.
-var anybodyMayImport = []string{
-	"internal/netx", "internal/lib/bounded", "internal/lib/plaintext", "internal/lib/periodic", "internal/lib/process", "internal/lib/sharedfile",
-	"internal/dialect", "internal/dialect/compat",
+type importException struct {
+	from, to patterns
+	reason   string
 }
 
-func TestPackagesImportOnlyWhatTheyMay(t *testing.T) {
-	seen := map[string]bool{}
-	for _, root := range []string{"../internal", "../cmd"} {
-		err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
-			if err != nil || d.IsDir() || !strings.HasSuffix(path, ".go") || strings.HasSuffix(path, "_test.go") {
-				return err
+// patterns is a list of package patterns as the go command takes them in this folder. A minus
+// removes packages from those that the earlier patterns match.
+type patterns string
+
+const (
+	components patterns = `./access ./connect ./consensus ./control/... ./engine/... ./fallback ./fault/... ./gateway/...
+		./history ./ledger ./member/... ./mesh/... ./models/... ./page ./plan/... ./promptcache/... ./report
+		./schedule/... ./selftest ./split/... ./view ./wake`
+
+	// withoutTools removes the tools that live in the folder of a component.
+	withoutTools patterns = ` -./mesh/peercall -./models/gguf -./engine/manifestwatch -./engine/runner -./engine/slotfolder`
+
+	// belowWiring is every package except those that configure, build or install a whole node.
+	belowWiring patterns = `./... -./node -./config/... -./datadir -./setup -./demo`
+
+	purePackages patterns = `./control/backup ./control/gauges ./dialect/compat ./doctor ./fault/anomaly ./gateway/catalog
+		./gateway/failover ./gateway/local/checkpoint ./gateway/local/gpufit ./gateway/local/residency ./gateway/resume
+		./plan/placement ./rerank ./window`
+)
+
+var forbiddenImports = []importRule{
+	{
+		from: belowWiring, to: components + withoutTools, acrossFolders: true,
+		reason: "components do not import each other: declare a small interface, and let node wire them",
+		except: []importException{
+			{"./member", "./consensus ./mesh ./view", "it drives the parts that make a cluster"},
+			{"./connect", "./access ./gateway", "it runs the gateway's failover loop on a client's machine"},
+			{"./control ./control/gauges", "./fault/incident ./history", "the management API presents their data"},
+			{"./control/survey", "./mesh ./mesh/links", "it reports on the connections between nodes"},
+			{"./portproxy", "./access", "it applies the node's access rules while the node is down"},
+			{"./split", "./engine", "a split model has an engine of its own"},
+		},
+	},
+	{
+		from: belowWiring, to: "./node ./config/... ./datadir ./setup ./demo ./service",
+		reason: "a component owns its Config and is given its folder, so it knows nothing of the whole program",
+	},
+	{
+		from:   "../cmd/...",
+		to:     "./access ./consensus ./control ./gateway/... ./ledger ./mesh/... ./models/... ./plan/... ./schedule/... ./view",
+		reason: "a command reaches a node through package api, so that it also works from another machine",
+	},
+	{
+		from: "./lib/... ./netx/... ./dialect/...", to: "./... -./lib/...", acrossFolders: true,
+		reason: "helpers, the network and the API formats know nothing of the cluster",
+	},
+	{
+		from: "./cluster", to: "./... -./lib/... -./dialect/...",
+		reason: "every component shares these data types, so they depend on none of them",
+	},
+	{
+		from: "./api", to: "./... -./cluster -./dialect/... -./lib/... -./netx/...",
+		reason: "the management API's types and client depend on nothing that serves them",
+	},
+	{
+		from:   purePackages,
+		to:     "os/... net net/http/... log/... ./lib/atomicfile ./lib/periodic ./lib/process ./lib/sharedfile ./mesh/...",
+		reason: "a pure package decides from its arguments, and leaves I/O and timers to its caller",
+	},
+	{
+		from: "./fault/anomaly ./fault/garbage ./fault/health ./fault/signals", to: "./fault/incident ./fault/predict ./fault/heal",
+		reason: "a detector reports symptoms, and does not decide what is a fault or how to repair it",
+	},
+	{
+		from: "./portproxy ./portkeeper ./supervisor", to: "./config/... ./datadir ./consensus ./member/...",
+		reason: "Ollama's port must be served even if the node's settings or data are broken",
+	},
+	{
+		from:   "./... ../cmd/... -./lib/testenv",
+		to:     "testing/... net/http/httptest ./...test/... -./selftest ./lib/testenv ./netx/memnet",
+		reason: "product code imports no test helpers",
+	},
+}
+
+func TestNoPackageHasAForbiddenImport(t *testing.T) {
+	imports := productImports(t)
+	for _, rule := range forbiddenImports {
+		for _, i := range imports {
+			if rule.forbids(i) {
+				t.Errorf("%s imports %s: %s", i.file, i.to, rule.reason)
 			}
-			folder := strings.TrimPrefix(filepath.ToSlash(filepath.Dir(path)), "../")
-			seen[folder] = true
-			allowed, known := mayImport[folder]
-			if !known {
-				t.Errorf("%s: this package is not in the table", folder)
-				return nil
+		}
+
+		for _, e := range rule.except {
+			if !slices.ContainsFunc(imports, e.permits) {
+				t.Errorf("%s no longer needs its exception (%s)", e.from, e.reason)
 			}
-			f, err := parser.ParseFile(token.NewFileSet(), path, nil, parser.ImportsOnly)
-			if err != nil {
-				return err
-			}
-			for _, spec := range f.Imports {
-				name, err := strconv.Unquote(spec.Path.Value)
-				if err != nil {
-					return err
-				}
-				target, is := strings.CutPrefix(name, ours)
-				if is && !slices.Contains(slices.Concat(allowed, anybodyMayImport), target) && !slices.Contains(allowed, "*") {
-					t.Errorf("%s imports %s: let node introduce them", path, target)
-				}
-			}
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
 		}
 	}
-	for folder := range mayImport {
-		if !seen[folder] {
-			t.Errorf("%s is in the table and empty", folder)
+}
+
+// Without this test, a rule would silently stop applying when its package is renamed.
+func TestEachPatternOfAnImportRuleMatchesAPackage(t *testing.T) {
+	packages := ourPackages(t)
+	for _, rule := range forbiddenImports {
+		all := rule.from + " " + rule.to
+		for _, e := range rule.except {
+			all += " " + e.from + " " + e.to
+		}
+		if got := all.unmatched(packages); len(got) > 0 {
+			t.Errorf("no package matches %q in the rule %q", got, rule.reason)
+		}
+	}
+
+	if got, want := patterns("os ./lib/... -./gone").unmatched(packages), []string{"-./gone"}; !slices.Equal(got, want) {
+		t.Errorf("got the unmatched patterns %q, want %q", got, want)
+	}
+}
+
+func TestForbiddenImportsAreFound(t *testing.T) {
+	for _, tc := range []struct {
+		file, imports string
+		want          bool
+	}{
+		{"internal/gateway/a.go", ours + "internal/schedule", true},
+		{"internal/new/a.go", ours + "internal/models/blob", true},
+		{"internal/member/a.go", ours + "internal/gateway", true},
+		{"internal/wake/a.go", ours + "internal/config", true},
+		{"internal/lib/new/a.go", ours + "internal/cluster", true},
+		{"internal/cluster/a.go", ours + "internal/api", true},
+		{"internal/window/a.go", "os", true},
+		{"internal/portproxy/a.go", ours + "internal/datadir", true},
+		{"internal/node/a.go", ours + "internal/engine/enginetest", true},
+		{"cmd/ollamamax/a.go", "testing", true},
+		{"cmd/ollamamax/a.go", ours + "internal/consensus", true},
+
+		{"internal/new/a.go", ours + "internal/cluster", false},
+		{"internal/gateway/a.go", ours + "internal/gateway/new", false},
+		{"internal/gateway/a.go", ours + "internal/lib/new", false},
+		{"internal/member/a.go", ours + "internal/consensus", false},
+		{"internal/node/a.go", ours + "internal/selftest", false},
+		{"internal/window/a.go", "net/netip", false},
+	} {
+		i := importsIn(t, tc.file, "package p; import _ "+strconv.Quote(tc.imports))[0]
+		if got := slices.ContainsFunc(forbiddenImports, func(r importRule) bool { return r.forbids(i) }); got != tc.want {
+			t.Errorf("%s may not import %s: got %v, want %v", tc.file, tc.imports, got, tc.want)
 		}
 	}
 }
@@ -251,4 +193,110 @@ func TestNoContextBackgroundAndNoSleepInProductCode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+}
+
+// packageImport is an import in a file. Our own packages are named as in patterns.
+type packageImport struct{ file, from, to string }
+
+func (r importRule) forbids(i packageImport) bool {
+	if r.acrossFolders && topFolder(i.from) == topFolder(i.to) {
+		return false
+	}
+	isException := slices.ContainsFunc(r.except, func(e importException) bool { return e.permits(i) })
+	return r.from.match(i.from) && r.to.match(i.to) && !isException
+}
+
+func (e importException) permits(i packageImport) bool {
+	return e.from.match(i.from) && e.to.match(i.to)
+}
+
+// topFolder returns "models" for "./models/blob".
+func topFolder(pkg string) string {
+	folder, _, _ := strings.Cut(strings.TrimPrefix(pkg, "./"), "/")
+	return folder
+}
+
+func (p patterns) match(pkg string) (matches bool) {
+	for pattern := range strings.FieldsSeq(string(p)) {
+		pattern, removes := strings.CutPrefix(pattern, "-")
+		if matchPattern(pattern, pkg) {
+			matches = !removes
+		}
+	}
+	return matches
+}
+
+// unmatched returns the patterns for our own packages that match none of them.
+func (p patterns) unmatched(packages []string) (unmatched []string) {
+	for written := range strings.FieldsSeq(string(p)) {
+		pattern := strings.TrimPrefix(written, "-")
+		isOurs := strings.HasPrefix(pattern, ".")
+		if isOurs && !slices.ContainsFunc(packages, func(pkg string) bool { return matchPattern(pattern, pkg) }) {
+			unmatched = append(unmatched, written)
+		}
+	}
+	return unmatched
+}
+
+// matchPattern lets one "..." stand for any text. A final "/..." adds the subfolders to a folder.
+func matchPattern(pattern, pkg string) bool {
+	if folder, hasSubfolders := strings.CutSuffix(pattern, "/..."); hasSubfolders {
+		parent, _, isSubfolder := strings.CutLast(pkg, "/")
+		return matchPattern(folder, pkg) || isSubfolder && matchPattern(pattern, parent)
+	}
+	if prefix, suffix, hasWildcard := strings.Cut(pattern, "..."); hasWildcard {
+		return strings.HasPrefix(pkg, prefix) && strings.HasSuffix(pkg, suffix)
+	}
+	return pattern == pkg
+}
+
+// relativeName returns "./view" for "internal/view", and "../cmd/x" for "cmd/x".
+func relativeName(folder string) string {
+	if name, isInternal := strings.CutPrefix(folder, "internal/"); isInternal {
+		return "./" + name
+	}
+	return "../" + folder
+}
+
+func ourPackages(t *testing.T) (packages []string) {
+	for _, root := range []string{"internal", "cmd"} {
+		err := fs.WalkDir(os.DirFS(".."), root, func(file string, _ fs.DirEntry, err error) error {
+			if strings.HasSuffix(file, ".go") {
+				packages = append(packages, relativeName(path.Dir(file)))
+			}
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	return slices.Compact(packages)
+}
+
+// productImports returns the imports of the product's files for all operating systems.
+func productImports(t *testing.T) (imports []packageImport) {
+	for _, file := range productFiles(t) {
+		source, err := os.ReadFile("../" + file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		imports = append(imports, importsIn(t, file, string(source))...)
+	}
+	return imports
+}
+
+func importsIn(t *testing.T, file, source string) (imports []packageImport) {
+	parsed, err := parser.ParseFile(token.NewFileSet(), file, source, parser.ImportsOnly)
+	if err != nil {
+		t.Fatal(err)
+	}
+
+	for _, spec := range parsed.Imports {
+		to := textOf(spec.Path)
+		if folder, isOurs := strings.CutPrefix(to, ours); isOurs {
+			to = relativeName(folder)
+		}
+		imports = append(imports, packageImport{file: file, from: relativeName(path.Dir(file)), to: to})
+	}
+	return imports
 }
