@@ -73,7 +73,7 @@ func TestACommandOfAnotherToolGetsAHint(t *testing.T) {
 		"restart -f": thisService().Restart, "join omx1-secret": "ollamamax serve --join TOKEN",
 		"reserve --for 2h": "`ollamamax drain --for 3h`", "unreserve": "`ollamamax undrain NODE`",
 		"node drain mini": "`ollamamax drain NODE`", "model pull m": "`ollamamax pull MODEL`",
-		"node rm mini": "`ollamamax remove NODE`", "user add ann": "`ollamamax invite NAME`", "stauts": "did you mean status?",
+		"node rm mini": "`ollamamax remove NODE`", "user add ann": "`ollamamax invite NAME`", "stauts": "status",
 		"move m mini": "`ollamamax place MODEL --also NODE`", "mv": "`ollamamax place MODEL --also NODE`",
 	} {
 		cmd := root()
@@ -86,14 +86,17 @@ func TestACommandOfAnotherToolGetsAHint(t *testing.T) {
 }
 
 func TestAnUnknownWordNeverSuggestsARemoval(t *testing.T) {
-	for _, line := range []string{"move", "remote", "save", "lease", "vm", "engine move", "user move", "key invoke"} {
+	var cases outputCases
+	for _, line := range []string{"move", "remote", "save", "lease", "vm", "engine move", "user move", "key invoke", "stauts"} {
 		cmd := root()
 		cmd.SetArgs(strings.Fields(line))
 		err := cmd.ExecuteContext(t.Context())
-		if !isUsageError(err) || regexp.MustCompile(`did you mean (remove|rm|leave|revoke)\?`).MatchString(err.Error()) {
+		if !isUsageError(err) || regexp.MustCompile(`\b(remove|rm|leave|revoke)\?`).MatchString(err.Error()) {
 			t.Errorf("%s: got %v, want a usage error that suggests no removal", line, err)
 		}
+		cases.add(line, err)
 	}
+	cases.want(t, "unknown-command")
 }
 
 func TestANameStandsForAnID(t *testing.T) {
@@ -126,7 +129,7 @@ func TestAnInvalidNameGetsAReadableSuggestion(t *testing.T) {
 	for name, want := range map[string]string{"Jürgen Müller": "jurgen-muller", "Søren O'Weiß": "soren-oweiss", "李明": "alice"} {
 		for _, command := range [][]string{{"invite"}, {"key", "create"}} {
 			n := startRoutes(t, nil)
-			if _, _, err := n.run(t, append(command, name)...); err == nil || !strings.HasSuffix(err.Error(), "such as "+want) || n.path != "" {
+			if _, _, err := n.run(t, append(command, name)...); err == nil || !strings.HasSuffix(err.Error(), " "+want) || n.path != "" {
 				t.Errorf("%s %s: %v", command, name, err)
 			}
 		}
@@ -145,7 +148,7 @@ func TestConfigCheckDefaultsToTheFileOfTheService(t *testing.T) {
 	if err := os.WriteFile(file, []byte("nonsense: 1\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if err := checkConfig(&cmd, "", file); err == nil || !strings.Contains(err.Error(), "nonsense") || out.String() != "Checking "+file+"\n" {
+	if err := checkConfig(&cmd, "", file); err == nil || !strings.Contains(err.Error(), "nonsense") || !strings.Contains(out.String(), file) {
 		t.Errorf("%q, %v", &out, err)
 	}
 }

@@ -40,13 +40,13 @@ func TestCommandsSendTheSavedKeyOnlyToTheSavedCluster(t *testing.T) {
 		{node.URL, "models --api " + other.URL, ""},
 		{node.URL, "models --token omx_mine", "401"},
 		{node.URL, "user list", "redirect"},
-		{node.URL, "leave", "only connects"},
-		{node.URL, "drain --for 1h", "only connects"},
-		{node.URL, "engine rm x", "only connects"},
+		{node.URL, "leave", errOnlyConnects.Error()},
+		{node.URL, "drain --for 1h", errOnlyConnects.Error()},
+		{node.URL, "engine rm x", errOnlyConnects.Error()},
 		{node.URL, "rm m", ""},
 		{node.URL, "rm m --everywhere --yes", ""},
-		{other.URL, "doctor", "no node of the cluster"},
-		{other.URL, "models", "no node of the cluster"},
+		{other.URL, "doctor", other.URL}, // that server is not the saved node
+		{other.URL, "models", other.URL},
 	} {
 		dir, text := defaultConnectDir(), fmt.Appendf(nil, `{"url":%q,"key":"omx_saved","nodes":[{"id":"a"}]}`, row.saved)
 		if err := errors.Join(os.MkdirAll(dir, 0o700), os.WriteFile(filepath.Join(dir, connect.File), text, 0o600)); err != nil {

@@ -18,7 +18,7 @@ func TestDoctorDoesNotTellAUserOfConnectToStartANode(t *testing.T) {
 	if err := errors.Join(os.Mkdir(dir, 0o700), os.WriteFile(filepath.Join(dir, connect.File), nil, 0o600)); err != nil {
 		t.Fatal(err)
 	}
-	if got := diagnoseStopped(errors.New("refused"))[0]; !strings.Contains(got.Remedy, "on a node") {
-		t.Errorf("%+v", got)
-	}
+	var out strings.Builder
+	printFindings(&out, diagnoseStopped(errors.New("refused")))
+	wantOutput(t, "doctor/only-connects", out.String())
 }

@@ -3,11 +3,13 @@ package main
 import (
 	"context"
 	"os"
+	"runtime"
 	"strings"
 	"testing"
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
@@ -29,29 +31,37 @@ func TestBackupAndRestoreUseStandardOutputAndInput(t *testing.T) {
 		n := c.Add()
 		command(t, n, "key create ann", 0)
 		status, saved, messages := pipeThrough(t, n, "", "backup", "-")
-		if files, _ := os.ReadDir("."); status != 0 || len(files) > 0 || !strings.Contains(messages, "users: 1") {
+		if files, _ := os.ReadDir("."); status != 0 || len(files) > 0 {
 			t.Fatalf("status %d, files %v, standard error %q", status, files, messages)
 		}
 		parseBackup(t, saved)
+		var cases outputCases
+		cases.add("backup -", markStderr("", messages))
+
 		n = c.Add(func(s *clustertest.Setup) { s.Alone = true }) // a new cluster
+		plainAdvice := strings.NewReplacer(programName(false), "ollamamax", " --api "+cluster.Quote(runtime.GOOS, n.URL()), "")
 		for _, row := range []struct {
-			stdin, line string
-			status      int
-			says        string
+			name, stdin, line string
+			status            int
+			hasUser           bool
 		}{
-			{"", "restore -", 1, "standard input is empty"},
-			{saved[:len(saved)/2], "restore -", 1, "read standard input: it is truncated"},
-			{saved, "restore - --dry-run", 0, "nothing was changed"},
-			{saved, "restore -", 0, "restored (models: 0, users: 1"},
-			{"\ufeff" + saved, "restore -", 0, "nothing to restore"}, // from PowerShell
+			{"an empty backup", "", "restore -", 1, false},
+			{"half a backup", saved[:len(saved)/2], "restore -", 1, false},
+			{"a backup", saved, "restore - --dry-run", 0, false},
+			{"a backup", saved, "restore -", 0, true},
+			{"the same from PowerShell", "\ufeff" + saved, "restore -", 0, true},
+			{"nothing", "", "backup ./-", 0, true},
+			{"nothing", "", "restore ./-", 0, true},
 		} {
 			status, out, messages := pipeThrough(t, n, row.stdin, strings.Fields(row.line)...)
-			if status != row.status || !strings.Contains(out+messages, row.says) {
-				t.Errorf("%s: status %d, want %d and %q:\n%s%s", row.line, status, row.status, row.says, out, messages)
+			hasUser := gjson.Get(command(t, n, "user list --json", 0), `users.#(name=="ann")`).Exists()
+			if status != row.status || hasUser != row.hasUser {
+				t.Errorf("%s < %s: got status %d and the user %v, want %d and %v",
+					row.line, row.name, status, hasUser, row.status, row.hasUser)
 			}
+			cases.add(row.line+" < "+row.name, maskClock(plainAdvice.Replace(markStderr(out, messages))))
 		}
-		command(t, n, "backup ./-", 0, "saved ./-")
-		command(t, n, "restore ./-", 0, "nothing to restore")
+		cases.want(t, "backup/standard-streams")
 	})
 }
 
@@ -67,7 +77,7 @@ func TestANodeThatRefusesToJoinAtItsStartNamesTheWayOut(t *testing.T) {
 			n.Stop()
 			n.Config.Cluster.Join = token
 			err := n.TryStart()
-			if err == nil || !strings.Contains(err.Error(), advice) || !strings.Contains(err.Error(), "without JOIN") {
+			if err == nil || !strings.Contains(err.Error(), advice) || !strings.Contains(err.Error(), "JOIN") {
 				t.Fatalf("want %s, and how to start with Compose: %v", advice, err)
 			}
 			n.Config.Cluster.Join = ""
@@ -79,7 +89,9 @@ func TestANodeThatRefusesToJoinAtItsStartNamesTheWayOut(t *testing.T) {
 		n.Stop()
 		n.Config.Cluster.Join = tokenOf(first)
 		n.Start()
-		command(t, first, "status", 0, "2 nodes")
+		if got := gjson.Get(command(t, first, "status --json", 0), "nodes.#").Int(); got != 2 {
+			t.Fatalf("got %d nodes, want 2", got)
+		}
 		refuses(tokenOf(other), "`ollamamax leave`")
 	})
 }

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io"
 	"strings"
 	"testing"
@@ -58,7 +57,7 @@ func (c *fakeComputer) install(_ context.Context, join pastedJoin) error {
 	}
 
 	c.done = append(c.done, strings.TrimSpace(action+" "+join.listen))
-	c.installState = installState{kind: installedForUs, node: max(c.node, nodeAlone), version: "0.10.0+b"}
+	c.installState = installState{kind: installedForUs, node: max(c.node, nodeAlone), version: "0.12.0+b"}
 	return c.failure
 }
 
@@ -106,52 +105,53 @@ func TestADoubleClickLeadsFromEveryStateToTheWebUI(t *testing.T) {
 		return installState{kind: installedByAdmin, node: node, version: version}
 	}
 
-	const this = "0.10.0+b"
+	const this = "0.12.0+b"
+	var cases outputCases
 	for _, tc := range []struct {
-		name       string
-		found      installState
-		replies    []string
-		want, says string
+		name    string
+		found   installState
+		replies []string
+		want    string
 	}{
-		{"a first node", installState{}, []string{""}, "install, ui", "for your account"},
-		{"a wrapped command", installState{}, []string{"\n" + wrapped(command, 80) + "\n\n"}, "join :11435, ui", ""},
-		{"half a token", installState{}, []string{good[:90], good}, "join, ui", "incomplete"},
-		{"a flood", installState{}, []string{strings.Repeat("y\n", 20000), good}, "join, ui", "far too long"},
-		{"an expired token", installState{}, []string{expired, good}, "refused, join, ui", "has expired"},
-		{"giving up the join", installState{}, []string{expired, ""}, "refused, install, ui", "without joining"},
+		{"a first node", installState{}, []string{""}, "install, ui"},
+		{"a wrapped command", installState{}, []string{"\n" + wrapped(command, 80) + "\n\n"}, "join :11435, ui"},
+		{"half a token", installState{}, []string{good[:90], good}, "join, ui"},
+		{"a flood", installState{}, []string{strings.Repeat("y\n", 20000), good}, "join, ui"},
+		{"an expired token", installState{}, []string{expired, good}, "refused, join, ui"},
+		{"giving up the join", installState{}, []string{expired, ""}, "refused, install, ui"},
 
-		{"a second click", ours(nodeInCluster, this), nil, "ui", ""},
-		{"a stopped node", ours(nodeStopped, this), nil, "start, ui", "does not respond"},
-		{"a node that stays alone", ours(nodeAlone, this), []string{""}, "ui", ""},
-		{"a node that joins later", ours(nodeAlone, this), []string{good}, "ui, join, ui", ""},
-		{"interrupted before the join", unfinished(nodeStopped, this), []string{good}, "join, ui", "did not finish"},
-		{"interrupted after the join", unfinished(nodeInCluster, this), nil, "install, ui", "did not finish"},
+		{"a second click", ours(nodeInCluster, this), nil, "ui"},
+		{"a stopped node", ours(nodeStopped, this), nil, "start, ui"},
+		{"a node that stays alone", ours(nodeAlone, this), []string{""}, "ui"},
+		{"a node that joins later", ours(nodeAlone, this), []string{good}, "ui, join, ui"},
+		{"interrupted before the join", unfinished(nodeStopped, this), []string{good}, "join, ui"},
+		{"interrupted after the join", unfinished(nodeInCluster, this), nil, "install, ui"},
 
-		{"an upgrade", ours(nodeInCluster, "0.9.0+z"), []string{"Y"}, "install, ui", "Upgrade it to 0.10.0+b?"},
-		{"an upgrade of a prerelease", ours(nodeInCluster, "0.10.0-dev+z"), []string{"yes"}, "install, ui", "Upgrade"},
-		{"a refused upgrade", unfinished(nodeStopped, "0.9.0"), []string{""}, "start, ui", ""},
-		{"another build", ours(nodeAlone, "0.10.0+a"), []string{"n"}, "ui", "Replace it"},
-		{"a damaged program", ours(nodeStopped, ""), []string{"y", ""}, "install, ui", "unknown version"},
-		{"a newer version", unfinished(nodeAlone, "0.11.0"), nil, "ui", "newer than this file"},
+		{"an upgrade", ours(nodeInCluster, "0.11.0+z"), []string{"Y"}, "install, ui"},
+		{"an upgrade of a prerelease", ours(nodeInCluster, "0.12.0-dev+z"), []string{"yes"}, "install, ui"},
+		{"a refused upgrade", unfinished(nodeStopped, "0.11.0"), []string{""}, "start, ui"},
+		{"another build", ours(nodeAlone, "0.12.0+a"), []string{"n"}, "ui"},
+		{"a damaged program", ours(nodeStopped, ""), []string{"y", ""}, "install, ui"},
+		{"a newer version", unfinished(nodeAlone, "0.13.0"), nil, "ui"},
 
-		{"an older service", admins(nodeInCluster, "0.9.0"), nil, "ui", "Run as administrator"},
-		{"a service that is alone", admins(nodeAlone, this), nil, "ui", "To join a cluster, right-click"},
-		{"the connect service", installState{kind: installedConnect}, nil, "ui", "connect service"},
+		{"an older service", admins(nodeInCluster, "0.11.0"), nil, "ui"},
+		{"a service that is alone", admins(nodeAlone, this), nil, "ui"},
+		{"the connect service", installState{kind: installedConnect}, nil, "ui"},
 	} {
-		t.Run(tc.name, func(t *testing.T) {
-			var out strings.Builder
-			keys := &typist{replies: tc.replies}
-			pc := &fakeComputer{installState: tc.found, goodToken: good}
-			err := doubleClick{window: &window{keys: keys, out: &out}, pc: pc, version: this}.run(t.Context())
+		var out strings.Builder
+		keys := &typist{replies: tc.replies}
+		pc := &fakeComputer{installState: tc.found, goodToken: good}
+		err := doubleClick{window: &window{keys: keys, out: &out}, pc: pc, version: this}.run(t.Context())
 
-			if got := strings.Join(pc.done, ", "); err != nil || got != tc.want {
-				t.Errorf("got %q (%v), want %q", got, err, tc.want)
-			}
-			if len(keys.replies) > 0 || !strings.Contains(out.String(), tc.says) {
-				t.Errorf("got %d unused replies, want none, and %q in\n%s", len(keys.replies), tc.says, &out)
-			}
-		})
+		if got := strings.Join(pc.done, ", "); err != nil || got != tc.want {
+			t.Errorf("%s: got %q (%v), want %q", tc.name, got, err, tc.want)
+		}
+		if len(keys.replies) > 0 {
+			t.Errorf("%s: got %d unused replies, want none", tc.name, len(keys.replies))
+		}
+		cases.add(tc.name, &out)
 	}
+	cases.want(t, "double-click/states")
 }
 
 func TestADoubleClickAsksForNoOtherTokenIfTheInstallationFails(t *testing.T) {
@@ -220,16 +220,20 @@ func TestOnlyTheTokenAndTheListenAddressAreTakenFromAPaste(t *testing.T) {
 
 func TestAWrongPasteIsExplained(t *testing.T) {
 	token := newTokenText(t)
-	for text, want := range map[string]string{
-		"y":                           "does not begin with omx1-",
-		cluster.KeyPrefix + "abc":     "API key",
-		"echo omx2-abc | sudo":        "newer than this version",
-		token[:60] + token[61:]:       "incomplete",
-		token + " --listen":           "--listen needs an address",
-		token + " --listen $(reboot)": "--listen needs an address",
+	var cases outputCases
+	for name, text := range map[string]string{
+		"no token":                    "y",
+		"an API key":                  cluster.KeyPrefix + "abc",
+		"a token of a later release":  "echo omx2-abc | sudo",
+		"a token without a character": token[:60] + token[61:],
+		"--listen without a value":    token + " --listen",
+		"--listen with a command":     token + " --listen $(reboot)",
 	} {
-		if _, err := parseJoin(text); !strings.Contains(fmt.Sprint(err), want) {
-			t.Errorf("%q: got %v, want %q", text, err, want)
+		_, err := parseJoin(text)
+		if err == nil {
+			t.Errorf("%s: got no error, want one", name)
 		}
+		cases.add(name, err)
 	}
+	cases.want(t, "double-click/wrong-paste")
 }

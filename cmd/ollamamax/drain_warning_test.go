@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -23,12 +24,14 @@ func TestAReservationNamesTheModelsThatBecomeUnavailable(t *testing.T) {
 		other *cluster.Node
 		want  string
 	}{
-		"the other node has both":    {holder("b", "", "one", "two"), ""},
-		"the other node has one":     {holder("b", "", "one"), "them: two."},
-		"the other node is reserved": {holder("b", "reserved", "one", "two"), "them: one, two."},
+		"the other node has both":    {holder("b", "", "llama", "qwen"), ""},
+		"the other node has one":     {holder("b", "", "llama"), "qwen"},
+		"the other node is reserved": {holder("b", "reserved", "llama", "qwen"), "llama qwen"},
 	} {
-		view := cluster.NewView("a", time.Now(), []*cluster.Node{holder("a", "", "one", "two"), c.other})
-		if got := onlyReplicasWarning(view, view.Find("a")); !strings.Contains(got, c.want) || (got == "") != (c.want == "") {
+		view := cluster.NewView("a", time.Now(), []*cluster.Node{holder("a", "", "llama", "qwen"), c.other})
+		got := onlyReplicasWarning(view, view.Find("a"))
+		named := strings.Join(regexp.MustCompile(`\b(llama|qwen)\b`).FindAllString(got, -1), " ")
+		if named != c.want || (got == "") != (c.want == "") {
 			t.Errorf("%s: got %q, want %q", name, got, c.want)
 		}
 	}

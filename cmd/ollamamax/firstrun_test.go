@@ -4,38 +4,35 @@ import (
 	"log/slog"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/setup"
 )
 
-func TestTheJoinTokenIsPrintedOnce(t *testing.T) {
-	token := api.Token{Token: "omx1-long"}
-	token.Command, token.WindowsCommand = api.JoinCommands(token.Token, nil)
-	var out strings.Builder
-	printJoinCommands(&out, token, nil)
-	for _, want := range []string{
-		"\n" + token.Command + "\n", "double-click ollamamax.exe, and paste the same line",
-		"serve --join TOKEN", `echo TOKEN | .\ollamamax.exe`,
+func TestTheJoinCommandsHaveTheTokenOnceAndExposeANodeLikeTheEntryNode(t *testing.T) {
+	var cases outputCases
+	for _, tc := range []struct {
+		name     string
+		entry    *cluster.Node
+		exposing int // the number of commands with --listen
+	}{
+		{"for a node on the internet", nil, 0},
+		{"on an exposed node", &cluster.Node{APIAddr: "192.0.2.1:11435"}, 3},
+		{"on a node that is not exposed", &cluster.Node{APIAddr: "127.0.0.1:11435"}, 0},
 	} {
-		if !strings.Contains(out.String(), want) || strings.Count(out.String(), token.Token) != 1 {
-			t.Errorf("want %q, and the token once, in\n%s", want, &out)
-		}
-	}
-}
-
-func TestEveryJoinCommandOfAnExposedNodeExposesTheNewOneAndSaysSo(t *testing.T) {
-	for addr, want := range map[string]int{"192.0.2.1:11435": 3, "127.0.0.1:11435": 0} {
-		asked, token := &cluster.Node{APIAddr: addr}, api.Token{Token: "omx1-long"}
-		token.Command, token.WindowsCommand = api.JoinCommands(token.Token, asked)
+		token := api.Token{Token: "omx1-long", ExpiresAt: time.Date(2026, 5, 15, 22, 0, 0, 0, time.Local)}
+		token.Command, token.WindowsCommand = api.JoinCommands(token.Token, tc.entry)
 		var out strings.Builder
-		printJoinCommands(&out, token, asked)
-		saysSo := strings.Contains(out.String(), "exposes the new node")
-		if strings.Count(out.String(), " --listen :11435\n") != want || saysSo != (want > 0) {
-			t.Errorf("at %s:\n%s", addr, &out)
+		printJoinCommands(&out, token, tc.entry)
+
+		cases.add(tc.name, &out)
+		if strings.Count(out.String(), token.Token) != 1 || strings.Count(out.String(), " --listen :11435\n") != tc.exposing {
+			t.Errorf("%s: want the token once, and %d commands with --listen, in\n%s", tc.name, tc.exposing, &out)
 		}
 	}
+	cases.want(t, "token-create")
 }
 
 func TestServeGivesTheLineForTheOllamaCommandIfItNeedsAKey(t *testing.T) {
@@ -51,11 +48,10 @@ func TestServeGivesTheLineForTheOllamaCommandIfItNeedsAKey(t *testing.T) {
 
 func TestInstallSaysThatTheNodeHasJoined(t *testing.T) {
 	status := api.Status{Self: "2", Nodes: []*cluster.Node{{ID: "1", Name: "pc"}, {ID: "2", Name: "pc-2"}}}
-	for joined, want := range map[bool]string{true: "has joined the cluster as pc-2.", false: "already a member of the cluster as pc-2."} {
-		if got := setup.MembershipText(status, joined); !strings.Contains(got, want) {
-			t.Errorf("%q, want %q", got, want)
-		}
-	}
+	var cases outputCases
+	cases.add("a new member", setup.MembershipText(status, true))
+	cases.add("an old member", setup.MembershipText(status, false))
+	cases.want(t, "install/joined")
 }
 
 func TestServeGreetsATerminalWithoutIDs(t *testing.T) {
@@ -66,14 +62,10 @@ func TestServeGreetsATerminalWithoutIDs(t *testing.T) {
 	log.Info("serving", "api", "http://127.0.0.1:11435", "data_dir", "/data", "id", "HIDDEN", "version", "1.0")
 	log.Warn("refused\x1b[2J", "peer", "12D3", "why", "a\nb")
 	log.Info("a node is back", "peer", "tower", "through", "12D3KooWHIDDEN")
-	for _, want := range []string{
-		" a node is back  peer=tower\n",
-		" founded a cluster\n", "OllamaMax 1.0 is running as node pc.", "API      http://127.0.0.1:11435\n",
-		` warning: refused\x1b[2J  peer=12D3  why=a b` + "\n",
-	} {
-		if !strings.Contains(out.String(), want) || strings.Contains(out.String(), "HIDDEN") {
-			t.Errorf("want %q in\n%s", want, &out)
-		}
+
+	wantOutput(t, "serve", maskClock(strings.ReplaceAll(out.String(), programName(false), "ollamamax")))
+	if strings.Contains(out.String(), "HIDDEN") {
+		t.Errorf("want neither ids nor debug records in\n%s", &out)
 	}
 }
 

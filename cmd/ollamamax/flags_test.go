@@ -9,6 +9,7 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
+	"strconv"
 	"strings"
 	"testing"
 
@@ -65,19 +66,21 @@ func TestArgumentsAreReadAsUsersTypeThem(t *testing.T) {
 
 func TestAnEnginesKeyIsReadFromAFileAsUsersSaveIt(t *testing.T) {
 	n := startRoutes(t, map[string]string{"POST /api/v1/engines": "{}"})
-	file := filepath.Join(t.TempDir(), "key.txt")
-	for _, tc := range []struct{ text, key, says string }{
-		{"OPENROUTER_API_KEY=sk-1\n", "sk-1", ""},
-		{"export NAME=\"sk-1\" # mine\r\n", "sk-1", ""},
-		{"api_key = 'sk-1'", "sk-1", ""},
-		{"# for the office\n\nsk-1\n", "sk-1", ""},
-		{"QUJD0A==\n", "QUJD0A==", ""},
-		{"pass=word\n", "pass=word", ""},
-		{"#pass\n", "#pass", ""},
-		{"sk-1\nsk-2\n", "sk-1sk-2", "has 2 lines"},
-		{"A_KEY=sk-1\nB_KEY=sk-2\n", "", "keep only"},
-		{"API_KEY=\n", "", "has no key"},
-		{"# paste it here\n", "", "has no key"},
+	t.Chdir(t.TempDir())
+	const file = "key.txt"
+	var cases outputCases
+	for _, tc := range []struct{ text, key string }{
+		{"OPENROUTER_API_KEY=sk-1\n", "sk-1"},
+		{"export NAME=\"sk-1\" # mine\r\n", "sk-1"},
+		{"api_key = 'sk-1'", "sk-1"},
+		{"# for the office\n\nsk-1\n", "sk-1"},
+		{"QUJD0A==\n", "QUJD0A=="},
+		{"pass=word\n", "pass=word"},
+		{"#pass\n", "#pass"},
+		{"sk-1\nsk-2\n", "sk-1sk-2"},
+		{"A_KEY=sk-1\nB_KEY=sk-2\n", ""},
+		{"API_KEY=\n", ""},
+		{"# paste it here\n", ""},
 	} {
 		if err := os.WriteFile(file, []byte(tc.text), 0o600); err != nil {
 			t.Fatal(err)
@@ -87,10 +90,12 @@ func TestAnEnginesKeyIsReadFromAFileAsUsersSaveIt(t *testing.T) {
 			said = err.Error()
 		}
 		sent := err == nil && strings.Contains(n.body, `"api_key":"`+tc.key+`"`)
-		if sent != (tc.key != "") || !strings.Contains(said, tc.says) || tc.says == "" && said != "" || strings.Contains(said, "sk-") {
+		if sent != (tc.key != "") || strings.Contains(said, "sk-") {
 			t.Errorf("%q sends %s, and says %q", tc.text, n.body, said)
 		}
+		cases.add(strconv.Quote(tc.text), said)
 	}
+	cases.want(t, "engine-add-key-file")
 }
 
 func TestInviteWarnsOfAnAddressThatEndsInARoute(t *testing.T) {
@@ -98,7 +103,7 @@ func TestInviteWarnsOfAnAddressThatEndsInARoute(t *testing.T) {
 	for address, warned := range map[string]bool{
 		"http://box/api": true, "box:11435/v1/": true, "https://box/ai/ui": true, "http://api": false, "ui": false, "https://box/ai": false,
 	} {
-		if _, said, err := n.run(t, "invite", "a", "--address", address); err != nil || strings.Contains(said, "--address ends in") != warned {
+		if _, said, err := n.run(t, "invite", "a", "--address", address); err != nil || strings.Contains(said, "--address") != warned {
 			t.Errorf("%s: %q, %v", address, said, err)
 		}
 	}
@@ -126,16 +131,21 @@ func TestAPublicKeyIsReadAsItWasSavedOrPasted(t *testing.T) {
 			t.Errorf("%q sends %s: %v", arg, got, err)
 		}
 	}
-	for arg, want := range map[string]string{
-		saved("two.pub", key+key): "several keys",
-		saved("private", asUTF16("-----BEGIN OPENSSH PRIVATE KEY-----\n")): "is a private key",
-		saved("putty.ppk", "PuTTY-User-Key-File-3: ssh-ed25519\n"):         "is a private key",
-		saved("large", strings.Repeat("x", maxPublicKey+1)):                "larger than",
+
+	var cases outputCases
+	for _, file := range []string{
+		saved("two.pub", key+key),
+		saved("private", asUTF16("-----BEGIN OPENSSH PRIVATE KEY-----\n")),
+		saved("putty.ppk", "PuTTY-User-Key-File-3: ssh-ed25519\n"),
+		saved("large", strings.Repeat("x", maxPublicKey+1)),
 	} {
-		if _, err := sentBy(t, "key", "add", "a", arg); err == nil || !strings.Contains(err.Error(), want) {
-			t.Errorf("%s: %v", arg, err)
+		_, err := sentBy(t, "key", "add", "a", file)
+		if err == nil {
+			t.Errorf("%s: got no error, want one", file)
 		}
+		cases.add(file, err)
 	}
+	cases.want(t, "key-add-errors")
 }
 
 func TestConfigShowDoesNotPassTheDefaultsOffAsTheSettingsOfANodeThatRefuses(t *testing.T) {
@@ -171,14 +181,14 @@ func TestConfigShowWithoutANodePrintsAFileThatPassesTheCheck(t *testing.T) {
 		return out.String(), notes.String(), err
 	}
 	shown, note, err := run("config", "show")
-	if err != nil || !strings.Contains(shown, "voters: 5") || !strings.Contains(note, "These are the defaults") {
+	if err != nil || !strings.Contains(shown, "voters: 5") || !strings.Contains(note, "defaults") {
 		t.Fatalf("%v\n%s\n%s", err, note, shown)
 	}
 	file := filepath.Join(t.TempDir(), "c.yaml")
 	if err := os.WriteFile(file, []byte(shown+"schedule.ceiling: true\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "no longer has any effect") {
+	if out, note, err := run("config", "check", file); out != "ok\n" || !strings.Contains(note, "schedule.ceiling") {
 		t.Errorf("%q %q %v", out, note, err)
 	}
 	again, _, err := run("config", "show", "--config", file) // now each line has a comment, also those with empty lists

@@ -24,17 +24,18 @@ func (l *library) asksToShare(n *clustertest.Node, answer string) string {
 func TestInstallAsksOnceWhetherToShareModelsWithAnotherMachinesDevices(t *testing.T) {
 	open := clustertest.Only("a", func(s *clustertest.Setup) { s.Config.API.OllamaListen = "0.0.0.0:11400" })
 	simulateLibrary(t, func(l *library) {
-		command(l.t, l.b, "status", 0, "They do not get the models of b.", cluster.ShareCommand)
+		command(l.t, l.b, "status", 0, setup.UndecidedSharingText(l.b.Status()), cluster.ShareCommand)
 		if got := l.asksToShare(l.a, "y\n"); got != "" {
 			l.t.Errorf("without another open port, got %q, want no question", got)
 		}
 
+		var cases outputCases
 		for _, tc := range []struct {
 			node   *clustertest.Node
 			answer string
 			want   cluster.Sharing
 		}{{l.b, "\n", cluster.NotShared}, {l.c, "y\n", cluster.Shared}} {
-			wantParts(l.t, l.asksToShare(tc.node, tc.answer), "port 11434 of a without an API key", "[y/N]")
+			cases.add("on "+tc.node.Name, l.asksToShare(tc.node, tc.answer))
 			if got := l.a.Sees(tc.node.Name).Sharing; got != tc.want {
 				l.t.Errorf("after %q, got %q, want %q", tc.answer, got, tc.want)
 			}
@@ -42,5 +43,6 @@ func TestInstallAsksOnceWhetherToShareModelsWithAnotherMachinesDevices(t *testin
 				l.t.Errorf("after an answer, got %q, want neither a question nor a note", got)
 			}
 		}
+		cases.want(l.t, "install/share")
 	}, open)
 }

@@ -21,12 +21,11 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 			{"name":"n2","condition":"alive",` + ollama + `,"models":[{"name":"m:latest"}]},
 			{"name":"n3","condition":"dead",` + ollama + `,"models":[{"name":"m:latest","placed":true}]},
 			{"name":"n4","condition":"alive","engine":{"kind":"llama-server"},"models":[{"name":"m"}]}]}`,
-		"GET /api/v1/models":  `{"models":[{"name":"llama3.2:latest"}]}`,
-		"GET /api/v1/engines": `{"engines":[{"engine":{"reserve":{}},"models":["acme/big:latest"]}]}`,
 		"GET /api/v1/network": `{"links":[{"from":"n1","to":"n2","path":"direct","address":"100.64.0.2","vpn":"wg0"}]}`,
 		"GET /api/v1/faults":  `{"down":[{"node":"n3","state":"not responding"}]}`,
-		"GET /api/v1/requests": `{"requests":[{"model":"m","state":"failed","status":400,"error":"m does not support tools"},
-			{"state":"done","priority":"normal","resumes":1,"failed_node":"n3"}]}`,
+		"GET /api/v1/requests": inLocalZone(`{"requests":[
+			{"since":"2025-06-01T12:00:00Z","took":"1s","model":"m","state":"failed","priority":"normal","status":400,"error":"m does not support tools"},
+			{"since":"2025-06-01T12:01:00Z","took":"2s","state":"done","priority":"normal","resumes":1,"failed_node":"n3"}]}`),
 		"PUT /api/v1/models/m/placement": `{"wanted":{"replicas":1,"nodes":["n2"]},
 			"kept":[{"node":"n1","why":"it is an original","removable":true},{"node":"n4","why":"it is pinned"}]}`,
 		"GET /api/v1/models/m":           `{"kept":[{"node":"n1","why":"it is an original","removable":true}]}`,
@@ -37,40 +36,40 @@ func TestACommandSaysWhatItDidNotDo(t *testing.T) {
 		"POST /api/v1/nodes/n3/undrain":  `{"name":"n3","condition":"dead","state":"drained"}`,
 		"POST /api/v1/engines":           `{"node":"n1","engine":{"kind":"llama-server","name":"l"},"models":["/opt/m.gguf:latest"]}`,
 	})
-	const remove, unmatched = "`ollamamax place m --remove n1`", `warning: --models "lama3.2" matches no model`
-	for _, tc := range []struct {
-		line  string
-		says  []string
-		never string
-	}{
-		{"place m --nodes n2", []string{"n1 stays: it is an original", remove, "n4 stays: it is pinned"}, "--remove n4"},
-		{"pull m --nodes n2", []string{remove}, "on n2"},
-		{"pull m --replicas 1", []string{remove}, "on n2"},
-		{"rm m", []string{"stays on n1: it is an original", "`ollamamax rm m --everywhere`", "available on n1/vllm", "n3 has not been deleted yet, because that node is unreachable", "n4 stays"}, "n2"},
-		{"unload m", []string{"m is still loaded on n1/vllm"}, "unloaded"},
-		{"undrain n3", []string{"no longer drained, but it is unreachable"}, "accepts"},
-		{"faults", []string{"n3 is not responding"}, "No active faults"},
-		{"top", []string{"n3 is not responding"}, "Faults\nnone"},
-		{"requests", []string{"m: m does not support tools", "resumed once (n3 failed)"}, "No requests"},
-		{"key create a --models lama3.2,llama3.2", []string{unmatched}, "llama3.2"},
-		{"key create a --models lama3.2,acme/big", []string{unmatched}, "acme"},
-		{"network", []string{"100.64.0.2 (wg0)"}, "No links"},
-		{"invite a --models lama3.2,llama*", []string{unmatched}, "llama*"},
-		{"user change a --models lama3.2,big:cloud", []string{unmatched}, "cloud"},
-		{"engine add box:1", []string{"start llama-server with --alias NAME"}, "fallback"},
+
+	var cases outputCases
+	for _, line := range []string{
+		"place m --nodes n2", "pull m --nodes n2", "pull m --replicas 1", "rm m", "unload m", "undrain n3",
+		"faults", "top", "requests", "network", "engine add box:1", "place m --remove n1",
 	} {
-		stdout, stderr, err := n.run(t, strings.Fields(tc.line)...)
-		for _, want := range tc.says {
-			if out := stdout + stderr; err != nil || !strings.Contains(out, want) || strings.Contains(out, tc.never) {
-				t.Errorf("%s: want %q and no %q in\n%s%v", tc.line, want, tc.never, out, err)
-			}
+		out := n.output(t, line)
+		if line == "top" {
+			out = maskClock(out)
 		}
-		if strings.Contains(stdout, "warning") {
-			t.Errorf("%s: a script would take the warning for a part of the key", tc.line)
-		}
+		cases.add(line, out)
 	}
-	out, _, err := n.run(t, "place", "m", "--remove", "n1")
-	if err != nil || n.body != `{"remove":"n1"}` || !strings.HasPrefix(out, "removed the replica of m from n1\n") {
-		t.Errorf("sent %s, said %q, %v", n.body, out, err)
+	cases.want(t, "not-done")
+	if want := `{"remove":"n1"}`; n.body != want {
+		t.Errorf("place --remove: got the body %s, want %s", n.body, want)
+	}
+}
+
+func TestAPatternThatMatchesNoModelIsNamedOnStandardError(t *testing.T) {
+	n := startRoutes(t, map[string]string{
+		"GET /api/v1/models":  `{"models":[{"name":"llama3.2:latest"}]}`,
+		"GET /api/v1/engines": `{"engines":[{"engine":{"reserve":{}},"models":["acme/big:latest"]}]}`,
+	})
+	for _, tc := range []struct{ command, matching string }{
+		{"key create a", "llama3.2"}, {"key create a", "acme/big"}, {"invite a", "llama*"}, {"user change a", "big:cloud"},
+	} {
+		stdout, stderr, err := n.run(t, strings.Fields(tc.command+" --models lama3.2,"+tc.matching)...)
+		if err != nil || !strings.Contains(stderr, `--models "lama3.2"`) || strings.Contains(stderr, tc.matching) {
+			t.Errorf("%s: got %q and %v, want a warning about lama3.2, and none about %s", tc.command, stderr, err, tc.matching)
+		}
+
+		// A script would take a warning on standard output for a part of the key.
+		if strings.Contains(stdout, "lama3.2") || strings.Contains(stdout, tc.matching) {
+			t.Errorf("%s: got %q on standard output, want no warning", tc.command, stdout)
+		}
 	}
 }

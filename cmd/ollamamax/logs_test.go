@@ -59,9 +59,12 @@ func TestLogsShowsAnyNodesLogAsText(t *testing.T) {
 			t.Errorf("other log: %q, %v", out, err)
 		}
 		b.Stop()
-		for args, want := range map[string]string{b.Name: "is not responding", "-n 0": "from 1 to", "x y": "one NODE"} {
-			if _, err := runLogs(t.Context(), a, strings.Fields(args)...); !strings.Contains(fmt.Sprint(err), want) {
-				t.Errorf("logs %s: %v, want %q", args, err, want)
+		if _, err := runLogs(t.Context(), a, b.Name); !isAPIError(err) || logRefused(err) || !strings.Contains(err.Error(), b.Name) {
+			t.Errorf("got %v, want a temporary error that names the stopped node", err)
+		}
+		for args, want := range map[string]string{"-n 0": "--lines", "x y": "NODE"} {
+			if _, err := runLogs(t.Context(), a, strings.Fields(args)...); !isUsageError(err) || !strings.Contains(err.Error(), want) {
+				t.Errorf("logs %s: got %v, want a usage error that names %s", args, err, want)
 			}
 		}
 	})
@@ -75,19 +78,20 @@ func TestLogsFollowsThroughARestartAndARotation(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		printed := make(chan string)
-		go func() { printed <- fmt.Sprint(runLogs(ctx, a, b.Name, "-f")) }()
+		go func() {
+			out, err := runLogs(ctx, a, b.Name, "-f")
+			if err != nil {
+				t.Errorf("got %v, want no error", err)
+			}
+			printed <- out
+		}()
 		<-time.After(3 * time.Second)
 		b.Stop()
 		<-time.After(10 * time.Second)
 		writeLogFile(t, b, "log.1.jsonl", "first", "second")
 		writeLogFile(t, b, "log.jsonl", "third")
 		b.Start()
-		out := <-printed
-		for _, want := range []string{"first", "Retrying", "second", "third", "<nil>"} {
-			if strings.Count(out, want) != 1 {
-				t.Errorf("want %q once in:\n%s", want, out)
-			}
-		}
+		wantOutput(t, "logs-follow", maskClock(<-printed))
 	})
 }
 

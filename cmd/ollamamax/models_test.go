@@ -54,32 +54,31 @@ func (n *fakeNode) run(t *testing.T, args ...string) (stdout, stderr string, err
 }
 
 func TestCommandsSendTheirFlags(t *testing.T) {
-	for _, tc := range []struct {
-		args              string
-		answer            string
-		asked, body, says string
-	}{
-		{"pull User/M:Tag", `{"status":"success"}`, "POST /api/v1/models/User%2FM:Tag/download", `{"stream":true}`, "pulled User/M:Tag"},
-		{"pull m --replicas 3 --nodes a,b --insecure", `{"status":"success"}`, "POST /api/v1/models/m/download", `{"replicas":3,"nodes":["a","b"],"stream":true,"insecure":true}`, "pulled m"},
-		{"pull m --replicas all", `{"status":"success"}`, "POST /api/v1/models/m/download", `{"replicas":"all","stream":true}`, "pulled m"},
-		{"place m --replicas 2", `{"wanted":{"replicas":2,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"replicas":2}`, "m will be placed on 2 nodes; see `ollamamax models`"},
-		{"place m --replicas all", `{"name":"m","wanted":{"replicas":"all"},"left_out":[{"node":"house","why":"needs 1.1 GB, has 0.9 GB"}]}`, "PUT /api/v1/models/m/placement", `{"replicas":"all"}`, "m will be placed on all nodes; see `ollamamax models`\nhouse gets no replica: needs 1.1 GB, has 0.9 GB"},
-		{"place m --also laptop", `{"wanted":{"replicas":2,"nodes":["laptop","studio"]}}`, "PUT /api/v1/models/m/placement", `{"also":["laptop"]}`, "m will be placed on laptop, studio; see `ollamamax models`"},
-		{"place m --nodes=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"nodes":[]}`, "m will be placed on 1 node; see `ollamamax models`"},
-		{"place m --nodes a,b --pin=false --preload", `{"wanted":{"replicas":1,"nodes":["a","b"]}}`, "PUT /api/v1/models/m/placement", `{"nodes":["a","b"],"pin":false,"preload":true}`, "m will be placed on 1 of a, b; see `ollamamax models`"},
-		{"place m --label gpu=yes --label zone=a=b", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{"gpu":"yes","zone":"a=b"}}`, "m will be placed on 1 node; see `ollamamax models`"},
-		{"place m --label=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{}}`, "m will be placed on 1 node; see `ollamamax models`"},
-		{"token create --ttl 7d", `{"token":"omx1-x"}`, "POST /api/v1/tokens", `{"ttl":"168h0m0s","uses":1}`, "omx1-x"},
-		{"key revoke omx_aaaa", "", "DELETE /api/v1/keys/" + cluster.KeyID(cluster.HashSecret("omx_aaaa")), "", "revoked " + cluster.KeyID(cluster.HashSecret("omx_aaaa"))},
-		{"rm hf.co/A/B", "", "DELETE /api/v1/models/hf.co%2FA%2FB", "", "removed hf.co/A/B"},
-		{"stop m", `{"done":true}`, "POST /api/generate", `{"keep_alive":0,"model":"m"}`, "unloaded m"},
+	var cases outputCases
+	for _, tc := range []struct{ args, answer, asked, body string }{
+		{"pull User/M:Tag", `{"status":"success"}`, "POST /api/v1/models/User%2FM:Tag/download", `{"stream":true}`},
+		{"pull m --replicas 3 --nodes a,b --insecure", `{"status":"success"}`, "POST /api/v1/models/m/download", `{"replicas":3,"nodes":["a","b"],"stream":true,"insecure":true}`},
+		{"pull m --replicas all", `{"status":"success"}`, "POST /api/v1/models/m/download", `{"replicas":"all","stream":true}`},
+		{"place m --replicas 2", `{"wanted":{"replicas":2,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"replicas":2}`},
+		{"place m --replicas all", `{"name":"m","wanted":{"replicas":"all"},"left_out":[{"node":"house","why":"needs 1.1 GB, has 0.9 GB"}]}`, "PUT /api/v1/models/m/placement", `{"replicas":"all"}`},
+		{"place m --also laptop", `{"wanted":{"replicas":2,"nodes":["laptop","studio"]}}`, "PUT /api/v1/models/m/placement", `{"also":["laptop"]}`},
+		{"place m --nodes=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"nodes":[]}`},
+		{"place m --nodes a,b --pin=false --preload", `{"wanted":{"replicas":1,"nodes":["a","b"]}}`, "PUT /api/v1/models/m/placement", `{"nodes":["a","b"],"pin":false,"preload":true}`},
+		{"place m --label gpu=yes --label zone=a=b", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{"gpu":"yes","zone":"a=b"}}`},
+		{"place m --label=", `{"wanted":{"replicas":1,"nodes":[]}}`, "PUT /api/v1/models/m/placement", `{"labels":{}}`},
+		{"token create --ttl 7d", `{"token":"omx1-x"}`, "POST /api/v1/tokens", `{"ttl":"168h0m0s","uses":1}`},
+		{"key revoke omx_aaaa", "", "DELETE /api/v1/keys/" + cluster.KeyID(cluster.HashSecret("omx_aaaa")), ""},
+		{"rm hf.co/A/B", "", "DELETE /api/v1/models/hf.co%2FA%2FB", ""},
+		{"stop m", `{"done":true}`, "POST /api/generate", `{"keep_alive":0,"model":"m"}`},
 	} {
 		n := startFakeNode(t, 200, tc.answer)
 		out, _, err := n.run(t, strings.Fields(tc.args)...)
-		if err != nil || n.path != tc.asked || n.body != tc.body || out != tc.says+"\n" {
-			t.Errorf("%s: asked %s with %s, said %q, %v", tc.args, n.path, n.body, out, err)
+		if err != nil || n.path != tc.asked || n.body != tc.body {
+			t.Errorf("%s: got %s with %s (%v), want %s with %s", tc.args, n.path, n.body, err, tc.asked, tc.body)
 		}
+		cases.add(tc.args, out)
 	}
+	cases.want(t, "confirmations")
 }
 
 func TestOnlyTheUserGivesUpTheLastCopyOfAModel(t *testing.T) {
@@ -88,7 +87,7 @@ func TestOnlyTheUserGivesUpTheLastCopyOfAModel(t *testing.T) {
 		{"drain house --force", "POST /api/v1/nodes/house/drain?force=true", ""},
 		{"remove house --copy", "DELETE /api/v1/nodes/house DELETE /api/v1/nodes/house?copy=true", ""},
 		{"leave --copy", "POST /api/v1/cluster/leave POST /api/v1/cluster/leave?copy=true", ""},
-		{"leave --copy --force", "", "use only one of the two"},
+		{"leave --copy --force", "", "--force"},
 	} {
 		var requests []string
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -178,28 +177,29 @@ func TestPullPrintsEachStepOnce(t *testing.T) {
 {"status":"pulling aa","digest":"sha256:aa","total":4,"completed":4}
 {"status":"success"}
 `)
-	out, problems, err := n.run(t, "pull", "m")
-	if err != nil || out != "pulled m\n" || problems != "pulling manifest\npulling aa\npulling bb\nsuccess\n" {
-		t.Errorf("%q, %q, %v", out, problems, err)
-	}
+	wantOutput(t, "pull/steps", n.output(t, "pull m"))
 }
 
 func TestPullFailsWithItsStream(t *testing.T) {
+	var cases outputCases
 	for name, tc := range map[string]struct {
-		status       int
-		answer, says string
+		status int
+		answer string
 	}{
-		"refused":       {409, `{"error":{"code":"contradiction","message":"3 replicas","hint":"name more nodes"}}`, "3 replicas: name more nodes"},
-		"fails later":   {200, "{\"status\":\"a\"}\n{\"error\":{\"code\":\"internal\",\"message\":\"disk is full\",\"hint\":\"make room\"}}\n", "disk is full: make room"},
-		"ends early":    {200, "{\"status\":\"a\"}\n", "before the pull finished"},
-		"says nothing":  {200, "", "before the pull finished"},
-		"another thing": {200, "<html>\n", "is it an OllamaMax node?"},
+		"refused":       {409, `{"error":{"code":"contradiction","message":"3 replicas","hint":"name more nodes"}}`},
+		"fails later":   {200, "{\"status\":\"a\"}\n{\"error\":{\"code\":\"internal\",\"message\":\"disk is full\",\"hint\":\"make room\"}}\n"},
+		"ends early":    {200, "{\"status\":\"a\"}\n"},
+		"says nothing":  {200, ""},
+		"another thing": {200, "<html>\n"},
 	} {
-		out, _, err := startFakeNode(t, tc.status, tc.answer).run(t, "pull", "m")
-		if err == nil || errors.As(err, new(usageError)) || !strings.Contains(err.Error(), tc.says) || out != "" {
-			t.Errorf("%s: %q, %v", name, out, err)
+		n := startFakeNode(t, tc.status, tc.answer)
+		out, _, err := n.run(t, "pull", "m")
+		if err == nil || isUsageError(err) || out != "" {
+			t.Errorf("%s: got %q and %v, want only an error", name, out, err)
 		}
+		cases.add(name, n.withoutURL(err))
 	}
+	cases.want(t, "pull/errors")
 }
 
 func TestErrorsOfOllamasRoutesArePrinted(t *testing.T) {
@@ -259,14 +259,6 @@ func TestAFileThatEndsAfterALaterOneHasBegunIsShownAsComplete(t *testing.T) {
 	}
 }
 
-// table returns the lines of a table, with one space between cells.
-func table(text string) (lines []string) {
-	for line := range strings.Lines(text) {
-		lines = append(lines, strings.Join(strings.Fields(line), " "))
-	}
-	return lines
-}
-
 func TestModelsShowsDesiredAndExistingCopies(t *testing.T) {
 	const answer = `{"models":[
 {"name":"m:latest","conflict":true,"wanted":{"digest":"aaaaaaaaaaaaaaaa","replicas":2,"nodes":["alpha","beta"],"labels":{"zone":"a","gpu":"yes"},"pin":true,"preload":true,"version":1},
@@ -274,28 +266,22 @@ func TestModelsShowsDesiredAndExistingCopies(t *testing.T) {
 {"name":"new:latest","conflict":false,"wanted":{"digest":"cccccccccccccccc","replicas":"all","nodes":[],"labels":{}},"replicas":[]},
 {"name":"stray:latest","conflict":false,"wanted":null,"replicas":[{"node":"beta","condition":"alive","digest":"dddddddddddddddd","size":5,"loaded":false,"damaged":true}]}]}`
 	n := startFakeNode(t, 200, answer)
-	out, _, err := n.run(t, "models")
-	want := []string{
-		"MODEL SIZE DIGEST DESIRED LAST USED UNIQUE SIZE REPLICAS",
-		"m:latest 2.0 kB conflict 2 on alpha,beta gpu=yes zone=a pinned preloaded unknown 2.0 kB alpha=aaaaaaaaaaaa* beta=bbbbbbbbbbbb(offline)",
-		"new:latest - cccccccccccc all unknown - none",
-		"stray:latest 5 B dddddddddddd - unknown 5 B beta(corrupted)",
-	}
-	if got := table(out); err != nil || n.path != "GET /api/v1/models" || strings.Join(got, "\n") != strings.Join(want, "\n") {
-		t.Errorf("%v\n%s", err, strings.Join(got, "\n"))
+	wantOutput(t, "models/list", n.output(t, "models"))
+	if want := "GET /api/v1/models"; n.path != want {
+		t.Errorf("got the request %s, want %s", n.path, want)
 	}
 }
 
 func TestDesiredSetsTheNodesThatMustHaveAReplicaApart(t *testing.T) {
-	for want, desired := range map[string]api.Desired{
-		"2 (including nas)":                       {Replicas: 2, Also: []string{"nas"}},
-		"2 on nas,pc,tower (including pc) pinned": {Replicas: 2, Nodes: []string{"nas", "pc", "tower"}, Also: []string{"pc"}, Pin: true},
-		"2 on nas,pc":                             {Replicas: 2, Nodes: []string{"nas", "pc"}, Also: []string{"pc"}},
+	var cases outputCases
+	for name, desired := range map[string]api.Desired{
+		"any nodes":                {Replicas: 2, Also: []string{"nas"}},
+		"more nodes than replicas": {Replicas: 2, Nodes: []string{"nas", "pc", "tower"}, Also: []string{"pc"}, Pin: true},
+		"a node for each replica":  {Replicas: 2, Nodes: []string{"nas", "pc"}, Also: []string{"pc"}},
 	} {
-		if got := desiredText(&desired); got != want {
-			t.Errorf("got %q, want %q", got, want)
-		}
+		cases.add(name, desiredText(&desired))
 	}
+	cases.want(t, "models/desired")
 }
 
 func TestTransfersShowsProgressAndSources(t *testing.T) {
@@ -304,16 +290,9 @@ func TestTransfersShowsProgressAndSources(t *testing.T) {
  "sources":[{"node":"beta","bytes":1000,"rate":100,"connected":true},{"node":"gamma","failure":"sent wrong bytes","banned":true},{"node":"delta","failure":"reset"}]},
 {"id":"t2","node":"beta","model":"m:latest","state":"waiting","size":0,"have":0,"rate":0,"eta":"","sources":[]}],"missing":["eps","zeta"]}`
 	n := startFakeNode(t, 200, answer)
-	out, _, err := n.run(t, "transfers")
-	want := []string{
-		"ID MODEL NODE DONE RATE ETA SOURCES",
-		"t1 m:latest alpha 1.0 kB/4.0 kB 25% 100 B/s 30s beta gamma(banned: sent wrong bytes) delta(reset) registry",
-		"t2 m:latest beta 0 B waiting - none",
-		"",
-		"No response from: eps, zeta",
-	}
-	if got := table(out); err != nil || n.path != "GET /api/v1/transfers" || strings.Join(got, "\n") != strings.Join(want, "\n") {
-		t.Errorf("%v\n%s", err, strings.Join(got, "\n"))
+	wantOutput(t, "transfers", n.output(t, "transfers"))
+	if want := "GET /api/v1/transfers"; n.path != want {
+		t.Errorf("got the request %s, want %s", n.path, want)
 	}
 	if out, _, err := n.run(t, "transfers", "--json"); err != nil || out != answer {
 		t.Errorf("--json: %v\n%s", err, out)

@@ -10,14 +10,11 @@ import (
 
 func TestTheLastUseIsShownInRoundUnits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		for ago, want := range map[time.Duration]string{
-			-time.Hour: "just now", time.Minute: "just now", 90 * time.Minute: "90 minutes ago", 47 * time.Hour: "47 hours ago",
-			2400 * time.Hour: "100 days ago",
-		} {
-			if got := lastUsedText(time.Now().Add(-ago)); got != want {
-				t.Errorf("%v is shown as %q, want %q", ago, got, want)
-			}
+		var cases outputCases
+		for _, ago := range []time.Duration{-time.Hour, time.Minute, 90 * time.Minute, 47 * time.Hour, 2400 * time.Hour} {
+			cases.add(ago.String(), lastUsedText(time.Now().Add(-ago)))
 		}
+		cases.want(t, "models/last-used")
 	})
 }
 

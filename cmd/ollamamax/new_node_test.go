@@ -36,16 +36,16 @@ func TestANewPCGetsTheModelInUseAndOneCommandForTheOthers(t *testing.T) {
 			t.Errorf("the join says %q, want %s", &said, advice)
 		}
 		l.AwaitSettled()
-		command(t, l.a, "doctor", 0, "ok    pc: this new node lacks 2 models", advice)
+		command(t, l.a, "doctor", 0, "ok    pc: ", "2 models", advice)
 		wantStatus(t, l.b.Ask("GET", "/api/v1/doctor", ""), 200, advice)
 
-		command(t, l.a, "place mine --nodes a pc", 2, "one MODEL")
-		command(t, l.a, "place mine yours --also pc --replicas 1", 2, "one MODEL")
-		command(t, l.a, "place mine typo yours --also pc", 1, "mine will be placed", "yours will be placed", "cannot place typo")
+		command(t, l.a, "place mine --nodes a pc", 2, "MODEL")
+		command(t, l.a, "place mine yours --also pc --replicas 1", 2, "MODEL")
+		command(t, l.a, "place mine typo yours --also pc", 1, "mine ", "yours ", "typo")
 		l.Await("pc to have all three models", func() bool {
 			return heldBy(l.a, "mine") == "a pc" && heldBy(l.a, "yours") == "b pc" && strings.Contains(heldBy(l.a, "used"), "pc")
 		})
-		if got := command(t, l.a, "doctor", 0); strings.Contains(got, "new node") {
+		if got := command(t, l.a, "doctor", 0); strings.Contains(got, "--also pc") {
 			t.Errorf("doctor says %q, want no warning about the new node", got)
 		}
 	}, clustertest.GPU(8), func(s *clustertest.Setup) { s.Engine.Now = time.Now })

@@ -22,10 +22,9 @@ func TestStatusAndDoctorNameTheOldReleaseAndNotTheNetwork(t *testing.T) {
 	if err := w.Flush(); err != nil {
 		t.Fatal(err)
 	}
-	for _, text := range []string{findings.String(), table.String()} {
-		names := strings.Contains(text, "tower: "+cluster.OldRelease) && strings.Contains(strings.ToLower(text), "upgrade every node")
-		if !names || strings.Contains(text, "ollamamax recover") || strings.Contains(text, "network") || strings.Contains(text, "unreachable") {
-			t.Error(text)
-		}
-	}
+
+	var cases outputCases
+	cases.add("doctor", &findings)
+	cases.add("status", &table)
+	cases.want(t, "old-release")
 }

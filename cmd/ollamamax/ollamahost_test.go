@@ -19,34 +19,34 @@ func TestOllamaHostIsNamedWhenItMisleads(t *testing.T) {
 		}
 		return ""
 	}
-	for value, want := range map[string]struct{ start, portInUse, noNode, doctor, noEngine string }{
-		"":                {},
-		"0.0.0.0":         {doctor: "does not use the cluster", noEngine: "this node's engine"},
-		"localhost:11435": {portInUse: "start Ollama without it", doctor: "the cluster", noEngine: "Start Ollama without this variable"},
-		"localhost:11433": {start: "--engine-url http://localhost:11433", doctor: "neither", noEngine: "--engine-url"},
-		"0.0.0.0:11500": {
-			start: "add --engine-url http://127.0.0.1:11500", noNode: "--api http://127.0.0.1:11500",
-			doctor: "`ollamamax engine add http://127.0.0.1:11500`", noEngine: "--engine-url http://127.0.0.1:11500",
-		},
-		"http://mini:11435/key/omx_secret": {noNode: "add --api http://mini:11435", doctor: "11435, the cluster", noEngine: "the cluster"},
-		"https://a:secret@box:8443":        {start: "https://box:8443", noNode: "box:8443", doctor: "neither", noEngine: "box:8443"},
+
+	var cases outputCases
+	for _, value := range []string{
+		"", "0.0.0.0", "localhost:11435", "localhost:11433", "0.0.0.0:11500",
+		"http://mini:11435/key/omx_secret", "https://a:secret@box:8443",
 	} {
 		t.Setenv("OLLAMA_HOST", value)
 		h, cfg := readOllamaHost(), config.Default()
-		for _, text := range [][2]string{
-			{h.engineNote(cfg), want.start},
-			{h.portConflictNote(cfg), want.portInUse},
-			{h.noNodeNote(), want.noNode},
-			{doctorSays(h, ""), want.doctor},
-			{doctorSays(h, cluster.CauseRefused), want.noEngine},
+		var notes string
+		for _, note := range []struct{ when, text string }{
+			{"at the start", h.engineNote(cfg)},
+			{"the port is in use", h.portConflictNote(cfg)},
+			{"no node responds", h.noNodeNote()},
+			{"doctor", doctorSays(h, "")},
+			{"doctor, without an engine", doctorSays(h, cluster.CauseRefused)},
 		} {
-			got, want := text[0], text[1]
-			if !strings.Contains(got, want) || want == "" && got != "" || strings.Contains(got, "secret") || strings.HasPrefix(got, "FIX") {
-				t.Errorf("%s: %q, want %q", value, got, want)
+			if strings.Contains(note.text, "secret") || strings.HasPrefix(note.text, "FIX") {
+				t.Errorf("%s: got %q, want neither a secret nor a problem", value, note.text)
+			}
+			if note.text != "" {
+				notes += "[" + note.when + "] " + note.text + "\n"
 			}
 		}
+		cases.add("OLLAMA_HOST="+value, notes)
+
 		if cfg.Engine.URL = "http://box:1"; h.engineNote(cfg) != "" {
 			t.Errorf("%s: a warning, although the settings name the engine", value)
 		}
 	}
+	cases.want(t, "ollama-host")
 }

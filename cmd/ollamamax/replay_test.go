@@ -5,7 +5,6 @@ import (
 	"encoding/csv"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"unicode/utf16"
@@ -13,7 +12,8 @@ import (
 
 func replayText(t *testing.T, text string, flags ...string) (string, error) {
 	t.Helper()
-	file := filepath.Join(t.TempDir(), "metric.csv")
+	t.Chdir(t.TempDir())
+	const file = "metric.csv"
 	if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
@@ -48,29 +48,32 @@ func TestReplayScoresEachRowByTheRowsBefore(t *testing.T) {
 }
 
 func TestReplayNamesTheLineOfAMalformedRow(t *testing.T) {
-	for text, want := range map[string]string{
-		"":                                         "line 1: the header must be timestamp,value",
-		"hello\nworld\n":                           "line 1: the header must be timestamp,value",
-		"time,cpu,memory\n1,2,3\n":                 "line 1: there are 3 columns",
-		"timestamp,value\n1,2\n2,two\n":            `line 3: "two" is not a number`,
-		"timestamp,value\n1,2\n\n2,3 GB\n":         `line 4: "3 GB" is not a number`,
-		"timestamp;value\n1;2\n2;1.234\n":          `line 3: "1.234" could have a decimal mark or a thousands separator: give --decimal`,
-		"title\n\ntimestamp;value\n1;2,5\n2;2.5\n": `line 5: "2.5" does not have the decimal mark ","`,
-		"timestamp,value\n1,2\n\"" + strings.Repeat("x\n", maxRow): "a row is longer than 65536 bytes",
-		"PK\x03\x04\x00":                      "export it as CSV",
-		"timestamp,value\n1,2\n2\n":           "line 3: wrong number of fields",
-		"timestamp,value\n1,2\n2,3,4\n":       "line 3: wrong number of fields",
-		"timestamp,value\n1,2\n\"2,3\n4,5\n":  "line 3",
-		"timestamp,value\r\n1,2\r\n2,0x\r\n3": `line 3: "0x" is not a number`,
+	var cases outputCases
+	for _, text := range []string{
+		"",
+		"hello\nworld\n",
+		"time,cpu,memory\n1,2,3\n",
+		"timestamp,value\n1,2\n2,two\n",
+		"timestamp,value\n1,2\n\n2,3 GB\n",
+		"timestamp;value\n1;2\n2;1.234\n",
+		"title\n\ntimestamp;value\n1;2,5\n2;2.5\n",
+		"timestamp,value\n1,2\n\"" + strings.Repeat("x\n", maxRow),
+		"PK\x03\x04\x00",
+		"timestamp,value\n1,2\n2\n",
+		"timestamp,value\n1,2\n2,3,4\n",
+		"timestamp,value\n1,2\n\"2,3\n4,5\n",
+		"timestamp,value\r\n1,2\r\n2,0x\r\n3",
 	} {
 		out, err := replayText(t, text)
-		if err == nil || !strings.Contains(err.Error(), want) || !strings.Contains(err.Error(), "metric.csv") {
-			t.Errorf("%.80q: error %v, want %s", text, err, want)
+		if err == nil {
+			t.Errorf("%.50q: got no error, want one", text)
 		}
+		cases.add(fmt.Sprintf("%.50q", text), err)
 		if strings.Contains(text, "\n1,2") && strings.HasPrefix(text, "timestamp") && out != "timestamp,value,score,alert\n1,2,0,0\n" {
 			t.Errorf("%q: the rows before the malformed one are missing: %q", text, out)
 		}
 	}
+	cases.want(t, "faults-replay-errors")
 }
 
 // asUTF16 returns a text as Windows PowerShell saves it.

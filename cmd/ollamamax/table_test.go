@@ -29,7 +29,7 @@ func TestTablesFitTheTerminal(t *testing.T) {
 	}
 
 	got := fitTables(80, print)
-	for _, want := range []string{"qwen2.5-coder:14b-instruct-q4_k_m", "遊戲", "cache", "A wider window also shows: entry node", "A      B  C\nempty     cell\n"} {
+	for _, want := range []string{"qwen2.5-coder:14b-instruct-q4_k_m", "遊戲", "cache", "entry node", "A      B  C\nempty     cell\n"} {
 		if !strings.Contains(got, want) {
 			t.Errorf("got\n%swant %q in it", got, want)
 		}

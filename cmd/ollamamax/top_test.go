@@ -21,11 +21,14 @@ import (
 func crowdedTop() *top {
 	s, now := &top{width: 80, height: 24}, time.Now()
 	s.status.receivedAt, s.faults.receivedAt, s.requests.receivedAt, s.models.receivedAt = now, now, now, now
+	since := time.Date(2025, 6, 1, 12, 0, 0, 0, time.Local)
+	request := api.Request{Caller: "ann", Why: "it was idle", State: "done", Priority: "normal", Took: api.Duration(time.Second)}
 	for i := range 31 {
 		name := fmt.Sprintf("n%02d", i)
+		fault := cluster.Incident{What: name + " is slow", Severity: "warning", Since: since}
 		s.status.value.Nodes = append(s.status.value.Nodes, &cluster.Node{ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive})
-		s.faults.value.Faults = append(s.faults.value.Faults, cluster.Incident{What: name + " is slow"})
-		s.requests.value.Requests = append(s.requests.value.Requests, api.Request{Caller: "ann", Why: "it was idle"})
+		s.faults.value.Faults = append(s.faults.value.Faults, fault)
+		s.requests.value.Requests = append(s.requests.value.Requests, request)
 		s.models.value.Models = append(s.models.value.Models, api.Model{Name: strings.Repeat("模型", 5)})
 	}
 	s.move(0)
@@ -39,6 +42,11 @@ func wantOnScreen(t *testing.T, s *top, texts ...string) {
 			t.Errorf("no %q in\n%s", text, screen)
 		}
 	}
+}
+
+// topScreen returns the text on the screen, without colours and the time of day.
+func topScreen(s *top) string {
+	return maskClock(ansi.Strip(s.View().Content)) + "\n"
 }
 
 func TestTopFitsEveryTerminal(t *testing.T) {
@@ -59,10 +67,10 @@ func TestTopFitsEveryTerminal(t *testing.T) {
 
 func TestTopReachesEachOf31MachinesAndEachColumn(t *testing.T) {
 	s := crowdedTop()
-	wantOnScreen(t, s, "31 nodes", "Nodes 1-7 of 31", "n00 is slow", "ann", "模型")
+	wantOutput(t, "top/crowded", topScreen(s))
 	s.width, s.height = 30, 5
 	for i := range 31 {
-		wantOnScreen(t, s, fmt.Sprintf("> n%02d", i), "Faults: n00 is slow")
+		wantOnScreen(t, s, fmt.Sprintf("> n%02d", i), "n00 is slow")
 		s.press("down")
 	}
 	s.height = 24
@@ -81,7 +89,7 @@ func TestTopDrainsOnlyTheMachineThatWasConfirmed(t *testing.T) {
 	}
 	s.Update(topChange(func() { s.status.value.Nodes = s.status.value.Nodes[2:] }))
 	s.press("y")
-	wantOnScreen(t, s, "to drain n01")
+	wantOnScreen(t, s, "drain n01")
 }
 
 func TestTopWaitsForASlowNodeAndSaysThatItsDataIsOld(t *testing.T) {
@@ -92,7 +100,7 @@ func TestTopWaitsForASlowNodeAndSaysThatItsDataIsOld(t *testing.T) {
 		if s.pollStatus() != nil {
 			t.Error("requests pile up")
 		}
-		wantOnScreen(t, s, "STALE DATA", "> n00", "Models (stale")
+		wantOutput(t, "top/stale", topScreen(s))
 	})
 }
 
@@ -130,12 +138,7 @@ func TestTopShowsTheRateAndTheModelsIn80Columns(t *testing.T) {
 		fresh.ID, fresh.Since, fresh.First, fresh.Pieces = "b", now.Add(-3*time.Second), api.Duration(time.Second), 24
 		old.Pieces += 60
 		s.requests.value.Requests = []api.Request{old, fresh}
-		screen := strings.Join(table(ansi.Strip(s.View().Content)), "\n")
-		for _, want := range []string{"2 of 4 0 42 12 GiB VRAM llama3.2", "desktop-pc running 30 1m0s llama3.2 ann", "running 12 3s"} {
-			if !strings.Contains(screen, want) {
-				t.Errorf("no %q in\n%s", want, screen)
-			}
-		}
+		wantOutput(t, "top/rates", topScreen(s))
 	})
 }
 

@@ -13,7 +13,7 @@ func TestTheLinkToThePageOpensWhereTheUserIs(t *testing.T) {
 	for _, tc := range []struct{ ssh, listens, want string }{
 		{"", "192.0.2.1:11435", "http://HERE/ui/#c\n"},
 		{"192.0.2.9 5 192.0.2.1 22", "192.0.2.1:11435", "http://192.0.2.1:11435/ui/#c\n"},
-		{"192.0.2.9 5 192.0.2.1 22", "127.0.0.1:11435", ":HERE to your ssh command"},
+		{"192.0.2.9 5 192.0.2.1 22", "127.0.0.1:11435", ":HERE "},
 	} {
 		t.Setenv("SSH_CONNECTION", tc.ssh)
 		node := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
