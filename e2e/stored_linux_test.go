@@ -95,6 +95,11 @@ func (r *room) checkState(facts storedFacts) {
 		for _, lost := range lacking("", gjson.ParseBytes(facts.Consents), gjson.ParseBytes(consentsIn(r.t, s))) {
 			r.t.Errorf("the confirmations of an update: %s", lost)
 		}
+		if facts.State != nil {
+			for _, lost := range lacking("", gjson.ParseBytes(facts.State), gjson.ParseBytes(unprintedIn(r.t, s))) {
+				r.t.Errorf("the State: %s", lost)
+			}
+		}
 	})
 }
 
@@ -137,7 +142,7 @@ func (r *room) checkReplicaOwners(noted bool) {
 	r.checkOriginalStays("personal", "")
 
 	// Only some releases have stored these.
-	for _, model := range []string{"updated", "unsigned"} {
+	for _, model := range []string{"updated", "unsigned", "copied"} {
 		if r.holds("tower", model) {
 			r.checkOriginalStays(model, "")
 		}

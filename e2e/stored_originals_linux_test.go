@@ -16,6 +16,15 @@ func (r *room) addCreatedModel(facts *storedFacts) {
 	})
 }
 
+// addCopiedModel creates the original "copied" on tower, and gives it a managed replica on studio.
+func (r *room) addCopiedModel() {
+	r.must("curl", "-sf", "http://"+roomAPI("tower")+"/api/copy", "-d", `{"source":"personal","destination":"copied"}`)
+	r.at("tower", "place copied --replicas 2 --nodes studio,tower")
+	r.until("studio knows where its replica has come from", func() bool {
+		return r.shows("studio", "nodes", `nodes.#(name=="studio").models.#(name=="copied:latest").copied_from`).Exists()
+	})
+}
+
 // checkOriginalStays tries to delete one of tower's originals through studio.
 func (r *room) checkOriginalStays(model, flags string) {
 	r.t.Helper()

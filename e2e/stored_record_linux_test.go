@@ -8,6 +8,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -28,15 +30,18 @@ type storedFacts struct {
 	Consents json.RawMessage `json:"consents,omitempty"`
 	// CreatorKey is the API key that has created the model signed. Releases before 0.9.0 have none.
 	CreatorKey string `json:"creator_key,omitempty"`
+	// State has the parts of the State that no command prints in full. Releases before 0.11.0 have none.
+	State json.RawMessage `json:"state,omitempty"`
 }
 
-// lasting has the parts of each command's output that a restart must not change.
+// lasting has the parts of each command's output that a restart must not change. They leave out the user guest, whose invitation
+// expires after a day.
 var lasting = map[string]string{
 	"status":          "cluster_id",
-	"nodes":           "nodes.#.{id,name,state}",
+	"nodes":           `nodes.#.{id,name,state,sharing,"copies":models.#(copied_from)#.{name,copied_from}}`,
 	"models":          `models.#.{name,wanted,"replicas":replicas.#.{node,digest,size}}`,
-	"key list":        "keys",
-	"user list":       "@this",
+	"key list":        `keys.#(user!="guest")#`,
+	"user list":       `users.#(name!="guest")#`,
 	"usage":           "usage.#.{user,key,client,model,requests,prompt_tokens,output_tokens,took}",
 	"audit":           "entries",
 	"audit --refused": "entries",
@@ -81,7 +86,10 @@ func TestRecordWhatIsStored(t *testing.T) {
 	r.addModels()
 	r.addUpdatedModel(registry)
 	r.addUsers(&facts)
+	r.addExpiringKeys()
+	r.addEndedSession(facts.Key)
 	r.addCreatedModel(&facts)
+	r.addCopiedModel()
 	r.addEngines(&facts)
 	r.addClusterSettings()
 	r.at("studio", "backup /mnt/backup.json")
@@ -91,9 +99,17 @@ func TestRecordWhatIsStored(t *testing.T) {
 	}
 	facts.At = time.Now().UTC()
 	r.stop()
-	r.readState(func(s *cluster.State) { facts.Consents = consentsIn(t, s) })
+	r.readState(func(s *cluster.State) {
+		facts.Consents = consentsIn(t, s)
+		facts.State = unprintedIn(t, s)
+	})
 	if string(facts.Consents) == "null" {
 		t.Fatal("the State has no confirmation, want that of the model updated")
+	}
+	for _, field := range []string{"account", "expires_at", "key_expires_at", "sessions", "source", "stays", "counted", "resolved"} {
+		if !strings.Contains(string(facts.State), `"`+field+`":`) {
+			t.Fatalf("got the State %s, want it to have the field %s", facts.State, field)
+		}
 	}
 
 	// The archive keeps the exact time of each file. The cluster knows its own replicas by that.
@@ -176,11 +192,39 @@ func consentsIn(t *testing.T, s *cluster.State) json.RawMessage {
 	return consents
 }
 
-// addClusterSettings sets a number, an entry of a map, and a value for one node.
+// unprintedIn returns the keys with their accounts, the ended sessions, and the models with their sources, as JSON.
+func unprintedIn(t *testing.T, s *cluster.State) json.RawMessage {
+	t.Helper()
+	parts, err := json.Marshal(map[string]any{"keys": s.Keys, "sign_outs": s.SignOuts, "models": s.Models})
+	if err != nil {
+		t.Fatal(err)
+	}
+	return parts
+}
+
+// addClusterSettings sets a number, entries of maps, a value for one node, and one that only a machine's owner may set.
 func (r *room) addClusterSettings() {
 	r.at("studio", "config set context.max 32768")
 	r.at("tower", "config set schedule.aliases.gpt-4o pinned,shared")
 	r.at("studio", "config set node.labels.rack top --node tower")
+	r.at("studio", "config set schedule.think.gpt-4o false")
+	r.at("tower", "config set models.share true")
+	r.until("tower shares its models", func() bool { return r.shows("studio", "nodes", `nodes.#(name=="tower").sharing`).Exists() })
+}
+
+// addExpiringKeys makes a key and an invitation to one. Both keys expire in fifty years.
+func (r *room) addExpiringKeys() {
+	r.at("studio", "key change "+firstWord(r.at("studio", "key create --name intern"))+" --expires 18250d")
+	r.at("studio", "invite guest --expires 18250d --address http://studio:11435")
+}
+
+// addEndedSession signs in with an API key, and signs out again.
+func (r *room) addEndedSession(key string) {
+	post := func(route, credential string) string {
+		return r.must("curl", "-sS", "--fail-with-body", "http://"+roomAPI("studio")+"/api/v1/auth/"+route,
+			"-H", "Authorization: Bearer "+credential, "--json", "{}")
+	}
+	post("logout", gjson.Get(post("login", key), "token").Str)
 }
 
 // addChangedKey makes a key with a priority, and changes its permissions.
