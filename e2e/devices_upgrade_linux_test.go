@@ -8,7 +8,7 @@ import (
 )
 
 // The Ollama of studio is open to the network, and that of tower is not. A program on tower stands in for a phone.
-func TestAnUpgradeClosesAMachinesModelsToTheDevicesOfAnother(t *testing.T) {
+func TestAMachinesModelsStayClosedToTheDevicesOfAnotherDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	debianTree(t)
 	h := newHome(t)
@@ -30,21 +30,25 @@ func TestAnUpgradeClosesAMachinesModelsToTheDevicesOfAnother(t *testing.T) {
 			return strings.Contains(text, want)
 		})
 	}
-	const served = `"done":true`
+	const served, hidden = `"done":true`, "model 'diary' not found"
 	const studioOnLAN = "10.11.43.1"
-	awaitResponse(tower, studioOnLAN, "diary", served)
+	awaitDiaryClosedToDevices := func() {
+		t.Helper()
+		awaitResponse(studio, "127.0.0.1", "diary", served)
+		awaitResponse(tower, studioOnLAN, "diary", hidden)
+		awaitResponse(tower, studioOnLAN, "llama3.2", served)
+	}
+	awaitDiaryClosedToDevices()
 
 	both.download(binary)
 	text, err := tower.answering("sudo ./ollamamax install", "n")
 	if err != nil || !strings.Contains(text, "port 11434 of studio without an API key") {
 		t.Fatalf("got %v and\n%s\nwant the question", err, text)
 	}
-	awaitResponse(tower, studioOnLAN, "diary", "ask the owner of studio to upgrade")
-	awaitResponse(tower, studioOnLAN, "llama3.2", served)
+	awaitDiaryClosedToDevices()
 
 	studio.root("/home/alice/ollamamax install")
-	awaitResponse(studio, "127.0.0.1", "diary", served)
-	awaitResponse(tower, studioOnLAN, "diary", "model 'diary' not found")
+	awaitDiaryClosedToDevices()
 
 	tower.alice(cluster.ShareCommand)
 	awaitResponse(tower, studioOnLAN, "diary", served)

@@ -168,11 +168,21 @@ func TestAResponseOnTheTakenPortSurvivesItsOllama(t *testing.T) {
 func TestAnUpgradeConvertsTheTakeoverOfRelease070(t *testing.T) {
 	t.Parallel()
 	c := newPortOwner(t)
-	c.must(exec.Command("cp", releaseProgram(t, "3b2fc5e"), c.tree+"/opt/old"))
+	c.must(exec.Command("cp", filepath.Join(releases, "3b2fc5e", "takeover.tar.gz"), c.tree+"/opt"))
 	c.addSteadyClient()
+	c.root("/home/alice/ollamamax install")
+
+	// The drop-in runs the installed program before Ollama starts. Today's would start the proxy, so a script stands in for 0.7.0 then.
+	// Without a proxy, today's node serves the port itself, as 0.7.0 did.
+	c.write("opt/move", "#!/bin/sh\nexec tar -C / -xzf /opt/takeover.tar.gz run\n")
 	takeAsOfOld := func() {
-		c.root("systemctl reset-failed; /opt/old install --take-port")
-		c.wantOnPort("OllamaMax", "with 0.7.0")
+		c.root(`set -e; tar -C / -xzf /opt/takeover.tar.gz etc; systemctl daemon-reload; systemctl reset-failed
+			mv /usr/local/bin/ollamamax /opt/today; cp /opt/move /usr/local/bin/ollamamax; systemctl restart ollama
+			mv /opt/today /usr/local/bin/ollamamax; systemctl restart ollamamax`)
+		c.wantOnPort("OllamaMax", "with the files of 0.7.0")
+		if _, err := c.run("root", "systemctl is-active ollamamax-port.socket"); err == nil {
+			t.Fatal("got a proxy before the conversion, want the node itself on the port")
+		}
 	}
 
 	takeAsOfOld()

@@ -13,8 +13,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
-// previousRelease is the commit of 0.10.0, the only release whose nodes must work in one cluster with today's.
-const previousRelease = "5489397"
+// previousRelease is the commit of 0.11.0, the only release whose nodes must work in one cluster with today's.
+const previousRelease = "a94464d"
 
 // releases has a folder for each release, with what it stored. That of previousRelease also lists what it offered.
 // Nothing ever rewrites these files.

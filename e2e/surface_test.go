@@ -25,16 +25,14 @@ const always = ", always"
 
 func (s surface) add(format string, args ...any) { s[fmt.Sprintf(format, args...)] = true }
 
-// withdrawn matches the lines of surface.txt that are gone on purpose. These fields of a node told the other nodes who had asked for
-// a model or created it, which is no longer recorded. The manual never described them. usual_context went with the usual window.
-var withdrawn = regexp.MustCompile(`^route [A-Z]+ /api/v1/(cluster/status|nodes\S*) 200 json ` +
-	`(\.nodes\[])?(\.asks|\.reports_asks|(\.other_engines\[])?\.models\[]\.(creator|original))\b|\.usual_context\b`)
+// withdrawn has the lines of surface.txt that are gone on purpose, each with the reason.
+var withdrawn = map[string]string{}
 
 func TestWhatThePreviousReleaseOfferedIsStillThere(t *testing.T) {
 	t.Parallel()
 	today := surfaceOf(t)
 	for _, line := range recorded(t, filepath.Join(releases, previousRelease), "surface.txt") {
-		if !today[line] && !withdrawn.MatchString(line) {
+		if !today[line] && withdrawn[line] == "" {
 			t.Errorf("programs rely on this, so bring it back: %s", line)
 		}
 	}

@@ -9,7 +9,6 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
-	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -22,7 +21,7 @@ import (
 // The first round of commands has a leader of the previous release, and the second has only one such node left.
 func TestARollingUpgradeLosesNoModelWhileCommandsArrive(t *testing.T) {
 	t.Parallel()
-	c := newOldCluster(t, releaseProgram(t, previousRelease), 2)
+	c := newOldCluster(t, releaseProgram(t, previousRelease))
 	leader, others := c.nodes.leader(t)
 
 	c.upgrade(others[0])
@@ -42,49 +41,7 @@ func TestARollingUpgradeLosesNoModelWhileCommandsArrive(t *testing.T) {
 	c.wantModels("after the upgrade")
 }
 
-func TestAClusterOfRelease050ComesThroughOnceEveryNodeIsUpgraded(t *testing.T) {
-	t.Parallel()
-
-	// With fewer replicas, a pull of that release might leave out its entry node.
-	c := newOldCluster(t, releaseProgram(t, "7a7be8a"), 3)
-	leader, others := c.nodes.leader(t)
-	before, _ := status(t, leader)
-	key := regexp.MustCompile(`omx_\w+`).FindString(c.command(leader, "key create --name ann --models shared"))
-	c.command(leader, "config set context.max 32768")
-
-	first := others[0]
-	c.upgrade(first)
-	eventually(t, "the upgraded node knows that the others are too old", func() bool {
-		leaderSeen, otherSeen := nodeOf(t, first, leader.name), nodeOf(t, first, others[1].name)
-		return leaderSeen.RunsOldRelease() && otherSeen.RunsOldRelease()
-	})
-	c.wantAdviceToUpgrade(first, "doctor")
-	c.wantAdviceToUpgrade(first, "faults")
-	c.wantAdviceToUpgrade(first, "status")
-	for _, m := range c.nodes {
-		c.wantResponse(m, "direct-"+m.name, "while old and new nodes serve separately")
-	}
-
-	c.upgrade(leader)
-	c.upgrade(others[1])
-	c.nodes.settled(t)
-	c.wantModels("after the upgrade")
-	for _, m := range c.nodes {
-		if now, _ := status(t, m); now.ClusterID != before.ClusterID {
-			t.Errorf("%s: got the cluster %s, want %s", m.name, now.ClusterID, before.ClusterID)
-		}
-		_, tags := ask(t, "GET", m.url+"/api/tags", "", "Authorization", "Bearer "+key)
-		if got := gjson.Get(tags, "models.#.name").Raw; got != `["shared:latest"]` {
-			t.Errorf("%s: got %s for the API key, want only its one model", m.name, tags)
-		}
-		m.expect(t, 0, "32768", "config", "get", "context.max")
-	}
-
-	c.changeOtherModels("later", first)
-	c.wantModels("after more commands")
-}
-
-// oldCluster is three nodes with a real Ollama each, which begin with an earlier release.
+// oldCluster is three nodes with a real Ollama each, which begin with the previous release.
 type oldCluster struct {
 	t        *testing.T
 	nodes    testCluster
@@ -103,7 +60,8 @@ type keptModel struct {
 }
 
 // newOldCluster starts the cluster, and gives it a model in each way that a user has.
-func newOldCluster(t *testing.T, program string, replicas int) *oldCluster {
+func newOldCluster(t *testing.T, program string) *oldCluster {
+	const replicas = 2
 	c := &oldCluster{
 		t: t, ollamas: map[*member]*beside{}, kept: map[string]keptModel{},
 		registry: registrytest.New(t.TempDir()), weights: filepath.Join(engineDir(t), "sentence.gguf"),
@@ -202,21 +160,6 @@ func (c *oldCluster) wantResponse(entry *member, model, when string) {
 	}
 }
 
-// wantAdviceToUpgrade waits until a command says to upgrade every node.
-func (c *oldCluster) wantAdviceToUpgrade(entry *member, command string) {
-	c.t.Helper()
-	var text string
-	defer func() {
-		if c.t.Failed() {
-			c.t.Logf("%s on %s:\n%s", command, entry.name, text)
-		}
-	}()
-	eventually(c.t, command+" says to upgrade every node", func() bool {
-		text, _ = run(c.t, command, "--api", entry.url)
-		return strings.Contains(strings.ToLower(strings.Join(strings.Fields(text), " ")), "upgrade every node")
-	})
-}
-
 // holders returns the nodes whose Ollama has a model, with its digest there.
 func (c *oldCluster) holders(model string) map[*member]string {
 	held := map[*member]string{}
@@ -259,14 +202,12 @@ func (c *oldCluster) ollama(entry *member, args ...string) {
 	}
 }
 
-// command runs a command of the node's own release there, and returns its output.
-func (c *oldCluster) command(entry *member, line string) string {
+// command runs a command of the node's own release there.
+func (c *oldCluster) command(entry *member, line string) {
 	c.t.Helper()
 	cmd := exec.Command(cmp.Or(entry.executable, binary), append(strings.Fields(line), "--api", entry.url)...)
 	cmd.Env = append(os.Environ(), "HOME="+homeDir(c.t))
-	text, err := cmd.CombinedOutput()
-	if err != nil {
+	if text, err := cmd.CombinedOutput(); err != nil {
 		c.t.Fatalf("%s on %s: %v\n%s", line, entry.name, err, text)
 	}
-	return string(text)
 }

@@ -23,15 +23,7 @@ import (
 const releaseFolders = "../e2e/testdata/releases"
 
 // unneeded has the lines of peers.txt that nodes of the previous release work without, each with the reason.
-var unneeded = map[string]string{
-	"protocol /ollamamax/mesh/1":               "it only tells a node of 0.1.0 to upgrade",
-	"route GET /internal/config/settings":      "it is called only after /internal/settings has failed",
-	"route POST /internal/models/last-wanted":  "it is served but never called",
-	"route POST /internal/models/askers":       "an error counts as a node that wants the model, so the replicas stay",
-	"route POST /internal/models/holder-asks":  "after an error, the cluster wants the new replica in the holder's place",
-	"route POST /internal/models/has-variants": "an error counts as further variants, so a deletion by ID is refused",
-	"header X-Ollamamax-Creator":               "a create without it has no creator's key, and so may replace less",
-}
+var unneeded = map[string]string{}
 
 func TestWhatNodesOfThePreviousReleaseRelyOnIsStillThere(t *testing.T) {
 	files, _ := filepath.Glob(releaseFolders + "/*/peers.txt") // the pattern is well-formed

@@ -275,11 +275,11 @@ func TestADoubleClickFinishesWhatAClosedWindowHasLeft(t *testing.T) {
 
 func TestADoubleClickUpgradesAServiceOnlyAsAdministrator(t *testing.T) {
 	pc := newPC(t)
-	if _, err := os.Stat(part("ollamamax-0.10.0.exe")); err != nil {
-		testenv.Missing(t, "release 0.10.0", "run `git fetch --unshallow`")
+	if _, err := os.Stat(part("ollamamax-0.11.0.exe")); err != nil {
+		testenv.Missing(t, "release 0.11.0", "run `git fetch --unshallow`")
 	}
 	pc.startOllama(t)
-	pc.copyIn(t, downloads+`\old\ollamamax.exe`, part("ollamamax-0.10.0.exe"))
+	pc.copyIn(t, downloads+`\old\ollamamax.exe`, part("ollamamax-0.11.0.exe"))
 	pc.runAsAdmin(t, downloads+`\old\ollamamax.exe`, "install").succeeded(t)
 	old := clickNode(t, pc)
 

@@ -21,19 +21,19 @@ const (
 
 func TestAServiceOfThePreviousReleaseUpgradesAndKeepsItsData(t *testing.T) {
 	pc := newPC(t)
-	if _, err := os.Stat(part("ollamamax-0.10.0.exe")); err != nil {
-		testenv.Missing(t, "release 0.10.0", "run `git fetch --unshallow`")
+	if _, err := os.Stat(part("ollamamax-0.11.0.exe")); err != nil {
+		testenv.Missing(t, "release 0.11.0", "run `git fetch --unshallow`")
 	}
 	nas := newNAS(t, pc)
 	pc.startOllama(t)
 	nas.create(t, "story", enginePart("sentence.gguf"))
 
 	const old = downloads + `\old\ollamamax.exe`
-	pc.copyIn(t, old, part("ollamamax-0.10.0.exe"))
+	pc.copyIn(t, old, part("ollamamax-0.11.0.exe"))
 	pc.runAsAdmin(t, old, "install", "--join", nas.token(t)).succeeded(t)
 	before := nas.awaitReady(t, pcName)
-	if !strings.HasPrefix(before.Version, "0.10.0") {
-		t.Fatalf("the service has the version %s, want 0.10.0", before.Version)
+	if !strings.HasPrefix(before.Version, "0.11.0") {
+		t.Fatalf("the service has the version %s, want 0.11.0", before.Version)
 	}
 
 	pc.write(t, serviceConfig, pc.read(t, serviceConfig)+"\nmodels: {disk_reserve_bytes: 2000000000}\n")
