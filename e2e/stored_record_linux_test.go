@@ -34,8 +34,8 @@ type storedFacts struct {
 	State json.RawMessage `json:"state,omitempty"`
 }
 
-// lasting has the parts of each command's output that a restart must not change. They leave out the user guest, whose invitation
-// expires after a day.
+// lasting has the parts of each command's output that a restart must not change. They leave out the user guest, whose key and
+// invitation expire.
 var lasting = map[string]string{
 	"status":          "cluster_id",
 	"nodes":           `nodes.#.{id,name,state,sharing,"copies":models.#(copied_from)#.{name,copied_from}}`,
@@ -80,6 +80,9 @@ func TestRecordWhatIsStored(t *testing.T) {
 	}
 	r := newRoom(t, registry)
 	r.must("sh", "-c", `echo "$1" >/mnt/short.yaml && "$0" config show --config /mnt/short.yaml >/mnt/settings.yaml`, binary, storedSettings)
+
+	// The owner can set this with a command only if the file does not.
+	r.must("sed", "-i", "/^  share: /d", "/mnt/settings.yaml")
 
 	facts := storedFacts{Shown: map[string]json.RawMessage{}}
 	r.addMachines(&facts)
@@ -212,10 +215,10 @@ func (r *room) addClusterSettings() {
 	r.until("tower shares its models", func() bool { return r.shows("studio", "nodes", `nodes.#(name=="tower").sharing`).Exists() })
 }
 
-// addExpiringKeys makes a key and an invitation to one. Both keys expire in fifty years.
+// addExpiringKeys gives the user guest a key that expires, and an invitation to another such key.
 func (r *room) addExpiringKeys() {
-	r.at("studio", "key change "+firstWord(r.at("studio", "key create --name intern"))+" --expires 18250d")
-	r.at("studio", "invite guest --expires 18250d --address http://studio:11435")
+	r.at("studio", "key change "+firstWord(r.at("studio", "key create --name guest"))+" --expires 90d")
+	r.at("studio", "invite guest --expires 90d --address http://studio:11435")
 }
 
 // addEndedSession signs in with an API key, and signs out again.

@@ -12,8 +12,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// The file settings.yaml of a release is what its `config show` printed, so it has every setting. Today's program must read each with the
-// same value, or name it in a warning.
+// The file settings.yaml of a release is what its `config show` printed, so it has every setting, except for models.share, which is in a
+// data directory instead. Today's program must read each with the same value, or name it in a warning.
 func TestTheSettingsOfAReleaseAreRead(t *testing.T) {
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, folder string) {
