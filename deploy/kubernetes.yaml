@@ -1,4 +1,4 @@
-# Rendered from the Helm chart by `make manifest`, checksum df7a5605939142ca.
+# Rendered from the Helm chart by `make manifest`, checksum fbc2df831aa6a973.
 # OllamaMax on Kubernetes 1.29 or later: pods with an Ollama each, which form one cluster. docs/containers.md says how to use it.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
@@ -8,7 +8,7 @@ metadata:
     app.kubernetes.io/instance: ollamamax
     app.kubernetes.io/name: ollamamax
     app.kubernetes.io/part-of: ollamamax
-    app.kubernetes.io/version: 0.11.0-dev
+    app.kubernetes.io/version: 0.12.0-dev
 spec:
   maxUnavailable: 1
   unhealthyPodEvictionPolicy: AlwaysAllow # a pod that cannot start must not block `kubectl drain`
@@ -23,7 +23,7 @@ metadata:
     app.kubernetes.io/instance: ollamamax
     app.kubernetes.io/name: ollamamax
     app.kubernetes.io/part-of: ollamamax
-    app.kubernetes.io/version: 0.11.0-dev
+    app.kubernetes.io/version: 0.12.0-dev
   annotations: {helm.sh/resource-policy: keep} # like the volumes, and so that existingSecret may name it
 stringData:
   secret: "REPLACE-ME" # with the output of `openssl rand -hex 32`; whoever knows it can join the cluster
@@ -36,7 +36,7 @@ metadata:
     app.kubernetes.io/instance: ollamamax
     app.kubernetes.io/name: ollamamax
     app.kubernetes.io/part-of: ollamamax
-    app.kubernetes.io/version: 0.11.0-dev
+    app.kubernetes.io/version: 0.12.0-dev
 data:
   # The first start needs all of cluster.founders. Keep the list when you scale.
   config.yaml: |
@@ -66,7 +66,7 @@ metadata:
     app.kubernetes.io/instance: ollamamax
     app.kubernetes.io/name: ollamamax
     app.kubernetes.io/part-of: ollamamax
-    app.kubernetes.io/version: 0.11.0-dev
+    app.kubernetes.io/version: 0.12.0-dev
 spec:
   clusterIP: None
   publishNotReadyAddresses: true
@@ -83,7 +83,7 @@ metadata:
     app.kubernetes.io/instance: ollamamax
     app.kubernetes.io/name: ollamamax
     app.kubernetes.io/part-of: ollamamax
-    app.kubernetes.io/version: 0.11.0-dev
+    app.kubernetes.io/version: 0.12.0-dev
 spec:
   type: ClusterIP
   selector: {app.kubernetes.io/name: ollamamax}
@@ -100,7 +100,7 @@ metadata:
     app.kubernetes.io/instance: ollamamax
     app.kubernetes.io/name: ollamamax
     app.kubernetes.io/part-of: ollamamax
-    app.kubernetes.io/version: 0.11.0-dev
+    app.kubernetes.io/version: 0.12.0-dev
 spec:
   replicas: 3
   serviceName: ollamamax-pods
@@ -114,7 +114,7 @@ spec:
         app.kubernetes.io/instance: ollamamax
         app.kubernetes.io/name: ollamamax
         app.kubernetes.io/part-of: ollamamax
-        app.kubernetes.io/version: 0.11.0-dev
+        app.kubernetes.io/version: 0.12.0-dev
       annotations:
         kubectl.kubernetes.io/default-container: ollamamax
     spec:
@@ -156,7 +156,7 @@ spec:
             capabilities: {drop: [ALL]}
       containers:
         - name: ollamamax
-          image: localhost/ollamamax:0.11.0-dev # or its name in your registry
+          image: localhost/ollamamax:0.12.0-dev # or its name in your registry
           imagePullPolicy: IfNotPresent
           args: [serve, --config, /etc/ollamamax/config.yaml, --shared-address] # clients reach any pod through the Service
           env:

@@ -68,7 +68,7 @@ func rpmPayload(t *testing.T, rpm []byte) []byte {
 func knowsItsVersion(t *testing.T, said string) {
 	t.Helper()
 	commit := strings.TrimSpace(outputOf(t, "git", "rev-parse", "HEAD"))[:7]
-	if !strings.Contains(said, "ollamamax 0.11.0-dev+"+commit) {
+	if !strings.Contains(said, "ollamamax 0.12.0-dev+"+commit) {
 		t.Errorf("the program of %s says %q", commit, said)
 	}
 }

@@ -11,12 +11,12 @@ import (
 )
 
 // release is the version that the main branch is going to be released as. CHANGELOG.md lists the earlier ones.
-const release = "0.11.0-dev"
+const release = "0.12.0-dev"
 
 // commit is set by the Makefile: seven digits of the hash, with ".dirty" behind them if files have changed since.
 var commit string
 
-// version is the release with the commit, such as 0.11.0-dev+90d8b2e. Git tags play no part, because a clone may lack them.
+// version is the release with the commit, such as 0.12.0-dev+90d8b2e. Git tags play no part, because a clone may lack them.
 var version = release
 
 // pseudoVersion matches the end of the version that Go gives to a commit without a tag.

@@ -76,7 +76,6 @@ spec:
         - name: ollamamax
           image: {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }} # or its name in your registry
           imagePullPolicy: {{ .Values.image.pullPolicy }}
-          {{- /* Pods of 0.10.0 read the ConfigMap during an upgrade, and could not restart with api.shared_address in it. */}}
           args: [serve, --config, /etc/ollamamax/config.yaml, --shared-address] # clients reach any pod through the Service
           env:
             - name: CLUSTER_SECRET
