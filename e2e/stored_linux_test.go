@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -184,7 +185,9 @@ func (r *room) checkBackup() {
 // unsetClusterSettings removes all values that the cluster keeps, so that only a restore can bring them back.
 func (r *room) unsetClusterSettings() {
 	r.t.Helper()
-	for _, value := range gjson.Get(r.at("studio", "config get --json"), "values").Array() {
+
+	// Removing an alias also removes its value of schedule.think, which is listed after it.
+	for _, value := range slices.Backward(gjson.Get(r.at("studio", "config get --json"), "values").Array()) {
 		line := "config unset " + value.Get("name").Str
 		if node := value.Get("node").Str; node != "" {
 			line += " --node " + node
