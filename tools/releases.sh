@@ -10,7 +10,7 @@ work=$(mktemp -d "$into/source-XXXXXX")
 trap 'rm -rf "$work"' EXIT
 
 previous=a94464d # 0.11.0
-(($# > 0)) || set -- $previous
+(($# > 0)) || set -- "$previous"
 for commit in "$@"; do
 	[[ ! -e $into/ollamamax-$commit ]] || continue
 	git cat-file -e "$commit^{commit}" 2>/dev/null || continue
