@@ -61,7 +61,7 @@ func TestAnOllamaInAContainerGetsAndGivesModels(t *testing.T) {
 	t.Parallel()
 	h := newContainerHost(t)
 	_, port, _ := strings.Cut(freeAddr(t), ":")
-	inside, outside := h.ollama(newest(t), h.container, "172.17.0.2:"+port), h.ollama(older(t), h.host, freeAddr(t))
+	inside, outside := h.ollama(newest(t), h.container, "172.17.0.2:"+port), h.ollama(newest(t), h.host, freeAddr(t))
 	create(t, inside, "inside", filepath.Join(engineDir(t), "embed.gguf"))
 	create(t, outside, "outside", filepath.Join(engineDir(t), "sentence.gguf"))
 	nas, pc := h.member("nas", inside), h.member("pc", outside)

@@ -2,6 +2,10 @@ package e2e
 
 import (
 	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"net/http/httputil"
+	"net/url"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -11,9 +15,7 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
-	"golang.org/x/mod/semver"
 
-	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -26,9 +28,9 @@ var v1Prompts = map[string]string{
 }
 
 // narrowOllama starts an Ollama with a default window of 512 tokens, and the model m, which was trained for 2,048.
-func narrowOllama(t *testing.T, program string) loggingOllama {
+func narrowOllama(t *testing.T) loggingOllama {
 	t.Helper()
-	o := startLogging(t, program, "OLLAMA_CONTEXT_LENGTH=512")
+	o := startLogging(t, newest(t), "OLLAMA_CONTEXT_LENGTH=512")
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 2048})
 	createWith(t, o.url, "m", file, map[string]any{"num_thread": 1, "num_predict": 4})
 	return o
@@ -100,10 +102,7 @@ func (o loggingOllama) nodeWithManifest(t *testing.T) string {
 
 func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 	t.Parallel()
-	o := narrowOllama(t, newest(t))
-	if _, text := ask(t, "GET", o.url+"/api/version", ""); semver.Compare("v"+gjson.Get(text, "version").Str, "v0.40.0") < 0 {
-		testenv.Missing(t, "Ollama 0.40 or later", "install it from https://ollama.com/download, and run `make test-all`")
-	}
+	o := narrowOllama(t)
 	node := o.nodeWithManifest(t)
 	staysOnV1 := func() {
 		o.readsWholeOnV1(t, node)
@@ -163,8 +162,20 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 
 func TestALongPromptIsConvertedIfOllamaTakesNoUnlistedManifest(t *testing.T) {
 	t.Parallel()
-	o := narrowOllama(t, older(t))
-	o.readsWholeOnV1(t, o.nodeWithManifest(t))
+	o := narrowOllama(t)
+	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: strings.TrimPrefix(o.url, "http://")})
+	refusesUploads := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.Method == http.MethodPost && strings.HasPrefix(r.URL.Path, "/api/blobs/") {
+			w.WriteHeader(http.StatusForbidden)
+			return
+		}
+		proxy.ServeHTTP(w, r)
+	})
+	server := httptest.NewServer(readFirst(refusesUploads))
+	t.Cleanup(server.Close)
+
+	_, node := startReadyNode(t, "--engine-url", server.URL)
+	o.readsWholeOnV1(t, node)
 	if v1, native := o.posts(`/v1/[a-z/]+`), o.posts(`/api/(chat|generate)`); v1 > 0 || native < 2*len(v1Prompts) {
 		t.Errorf("Ollama got %d requests on /v1, and %d on its own API", v1, native)
 	}

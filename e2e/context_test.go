@@ -135,23 +135,21 @@ func TestImpossibleWindowsGetOllamasOwnResponses(t *testing.T) {
 	}
 }
 
-// The long prompt skips a size, which needs the exact length from the refusal of each version of Ollama.
+// The long prompt skips a size, which needs the exact length from Ollama's refusal.
 func TestAWindowGrowsFromTheNumCtxOfAModelfile(t *testing.T) {
 	t.Parallel()
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 2048})
-	for _, ollama := range []string{older(t), newest(t)} {
-		o := startLogging(t, ollama, "OLLAMA_CONTEXT_LENGTH=256")
-		createWith(t, o.url, "m", file, map[string]any{"num_thread": 1, "num_predict": 4, "num_ctx": 512})
-		_, node := startReadyNode(t, "--engine-url", o.url)
-		for _, step := range []struct{ tokens, window int }{{20, 512}, {400, 512}, {1400, 2048}} {
-			expectWhole(t, node, "m", step.tokens)
-			_, listed := ask(t, "GET", o.url+"/api/ps", "")
-			if window := int(gjson.Get(listed, "models.0.context_length").Int()); window != step.window {
-				t.Errorf("%s: %d tokens have a window of %d, want %d", ollama, step.tokens, window, step.window)
-			}
+	o := startLogging(t, newest(t), "OLLAMA_CONTEXT_LENGTH=256")
+	createWith(t, o.url, "m", file, map[string]any{"num_thread": 1, "num_predict": 4, "num_ctx": 512})
+	_, node := startReadyNode(t, "--engine-url", o.url)
+	for _, step := range []struct{ tokens, window int }{{20, 512}, {400, 512}, {1400, 2048}} {
+		expectWhole(t, node, "m", step.tokens)
+		_, listed := ask(t, "GET", o.url+"/api/ps", "")
+		if window := int(gjson.Get(listed, "models.0.context_length").Int()); window != step.window {
+			t.Errorf("%d tokens have a window of %d, want %d", step.tokens, window, step.window)
 		}
-		if loads := loadsIn(o.program); loads > 2 {
-			t.Errorf("%s: %d loads, want 2", ollama, loads)
-		}
+	}
+	if loads := loadsIn(o.program); loads > 2 {
+		t.Errorf("%d loads, want 2", loads)
 	}
 }

@@ -126,12 +126,6 @@ func TestResponsesAreTheBytesOfTheirEngine(t *testing.T) {
 	far.up(t)
 	t.Run("its own node", func(t *testing.T) { compareResponses(t, rec, engine, near.url) })
 	t.Run("another node", func(t *testing.T) { compareResponses(t, rec, engine, far.url) })
-	t.Run("an older Ollama", func(t *testing.T) {
-		engine := startOllamaOf(t, older(t), nil, "noise", "embed")
-		rec := newRecorder(t, engine)
-		_, node := startReadyNode(t, "--engine-url", rec.URL)
-		compareResponses(t, rec, engine, node)
-	})
 
 	// The control: the comparison notices one changed byte in the prompt.
 	_, a := ask(t, "POST", near.url+"/api/generate", `{"model":"noise","prompt":"The sea","stream":false,"options":{"temperature":0,"num_predict":24}}`)
@@ -219,7 +213,7 @@ func TestBadInputIsAnsweredAsOllamaAnswersIt(t *testing.T) {
 				status, header, got := askHeader(t, "POST", node+path, body)
 				directStatus, directHeader, direct := askHeader(t, "POST", engine+path, body)
 				if path == "/v1/responses" && status == 400 && directStatus == 400 {
-					return // an Ollama 0.40 says there what is wrong in other words than 0.33, which are the gateway's
+					return // Ollama says there what is wrong in other words than the gateway
 				}
 				if status != directStatus || masked(got) != masked(direct) || header.Get("Content-Type") != directHeader.Get("Content-Type") {
 					t.Errorf("%.200q:\n     got %d %s %q\ndirectly %d %s %q", body, status, header.Get("Content-Type"), got, directStatus, directHeader.Get("Content-Type"), direct)

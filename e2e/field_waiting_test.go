@@ -68,7 +68,6 @@ func TestFieldWaitingClientsStay(t *testing.T) {
 		"python":     func(t *testing.T) { runChecks(t, "clients", "with_waiting.py", fieldServer{url: entry, key: "ollama"}) },
 		"open-webui": func(t *testing.T) { runChecks(t, "webui", "with_webui_waiting.py", webui) },
 		"ollama":     func(t *testing.T) { ollamaCommandWaits(t, newest(t), entry) },
-		"older":      func(t *testing.T) { ollamaCommandWaits(t, older(t), entry) },
 		"codex": func(t *testing.T) {
 			hasty := codex
 			hasty.moreSettings = "stream_idle_timeout_ms = 36000\n" // instead of 300 s

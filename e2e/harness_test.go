@@ -123,7 +123,7 @@ func engineDir(t *testing.T) string {
 	t.Helper()
 	dir := os.Getenv("OLLAMAMAX_ENGINE")
 	if _, err := os.Stat(filepath.Join(dir, "bin", "ollama")); err != nil {
-		testenv.Missing(t, "Ollama 0.30 or later", "install it from https://ollama.com/download, and run `make test`")
+		testenv.Missing(t, "Ollama 0.40 or later", "install it from https://ollama.com/download, and run `make test`")
 	}
 	return dir
 }
@@ -132,16 +132,6 @@ func engineDir(t *testing.T) string {
 func newest(t *testing.T) string {
 	t.Helper()
 	return filepath.Join(engineDir(t), "bin", "ollama")
-}
-
-// older returns an Ollama 0.33, which stores models differently, or skips the test.
-func older(t *testing.T) string {
-	t.Helper()
-	file := filepath.Join(engineDir(t), "bin", "ollama-0.33")
-	if _, err := os.Stat(file); err != nil {
-		testenv.Missing(t, "Ollama 0.33", "run `make test-all` on Linux for amd64, with a C compiler")
-	}
-	return file
 }
 
 // copyProgram puts a program at a second place. No process may start meanwhile: it would have the file open for writing for a moment, and
@@ -332,7 +322,7 @@ func startOllamaWith(t *testing.T, env []string, models ...string) string {
 	return startOllamaOf(t, newest(t), env, models...)
 }
 
-// startOllamaOf is startOllamaWith with newest or older.
+// startOllamaOf is startOllamaWith with another program.
 func startOllamaOf(t *testing.T, ollama string, env []string, models ...string) string {
 	t.Helper()
 	home, addr := t.TempDir(), freeAddr(t)

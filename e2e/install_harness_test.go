@@ -27,7 +27,7 @@ import (
 
 // beside is a real Ollama with what a node has beside it: a loopback registry and an Installer.
 type beside struct {
-	ollama            string // newest or older
+	ollama            string // the program
 	url, models, addr string
 	env               []string
 	process           *program
@@ -48,14 +48,8 @@ func (b *beside) RoundTrip(r *http.Request) (*http.Response, error) {
 // startBeside runs an Ollama whose registry serves what source has.
 func startBeside(t *testing.T, source registry.Source) *beside {
 	t.Helper()
-	return startBesideOf(t, newest(t), source)
-}
-
-// startBesideOf is startBeside with newest or older.
-func startBesideOf(t *testing.T, ollama string, source registry.Source) *beside {
-	t.Helper()
 	home := t.TempDir()
-	b := &beside{ollama: ollama, addr: freeAddr(t), models: filepath.Join(home, "models")}
+	b := &beside{ollama: newest(t), addr: freeAddr(t), models: filepath.Join(home, "models")}
 	b.url = "http://" + b.addr
 	b.env = []string{"HOME=" + home, "OLLAMA_MODELS=" + b.models, "OLLAMA_HOST=" + b.addr, "OLLAMA_NO_CLOUD=1"}
 	b.run(t)

@@ -19,20 +19,16 @@ import (
 
 func TestModelReachesAnotherOllamaWholeAndLeavesNothingElse(t *testing.T) {
 	t.Parallel()
-	for way, tc := range map[string]struct {
-		take func(*held, *testing.T, *beside, string, string)
-		a, b func(*testing.T) string
-	}{
-		"from the folder":                    {(*held).fromFolder, newest, newest},
-		"from the folder to an older Ollama": {(*held).fromFolder, newest, older},
-		"by a push of an older Ollama":       {(*held).fromPush, older, newest},
+	for way, take := range map[string]func(*held, *testing.T, *beside, string, string){
+		"from the folder": (*held).fromFolder,
+		"by a push":       (*held).fromPush,
 	} {
 		t.Run(way, func(t *testing.T) {
 			source := newHeld()
-			a, b := startBesideOf(t, tc.a(t), source), startBesideOf(t, tc.b(t), source)
+			a, b := startBeside(t, source), startBeside(t, source)
 			for _, name := range []string{"noise:latest", "Some-One/NoIsE.v2:Q4_K_M", "example.com:5000/Team_x/Model:1.5B"} {
 				model := a.createOf(t, name, "noise.gguf", "You are "+name)
-				tc.take(source, t, a, name, model)
+				take(source, t, a, name, model)
 				if names := a.tags(t); slices.ContainsFunc(slices.Collect(keys(names)), func(n string) bool { return strings.Contains(n, manifest.TemporaryNamespace) }) {
 					t.Errorf("A lists %v", names)
 				}

@@ -60,7 +60,7 @@ func realMember(t *testing.T, name string) *member {
 	return memberOf(t, name, newest(t))
 }
 
-// memberOf is like realMember, with newest or older.
+// memberOf is like realMember, with another program.
 func memberOf(t *testing.T, name, ollama string) *member {
 	t.Helper()
 	return &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: []string{"--engine-command", ollama}}

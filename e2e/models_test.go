@@ -48,7 +48,7 @@ func heldBy(t *testing.T, m *member, model string) map[string]string {
 
 func TestAModelOfOneNodeReachesThreeRealOllamas(t *testing.T) {
 	t.Parallel()
-	c := form(t, realMember(t, "a"), realMember(t, "b"), memberOf(t, "c", older(t)))
+	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))
 	file := large(t)
 	create(t, c[0].url, "Team/Big.Model:v1", file)
 	if err := os.Remove(file); err != nil {

@@ -8,7 +8,6 @@ import (
 	"image/draw"
 	"image/gif"
 	"image/png"
-	"net/http/httptest"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -17,7 +16,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
-	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // browser returns the Chromium of `make chromium`, or skips the test.
@@ -40,15 +38,11 @@ func readableStory(t *testing.T) string {
 func TestThePage(t *testing.T) {
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
-	far := memberOf(t, "far", older(t)) // has a model that the others fetch from a registry
-	form(t, far)
-	create(t, far.url, "deep", filepath.Join(engineDir(t), "sentence.gguf"))
-	mirror := httptest.NewServer(registrytest.New(filepath.Join(far.dataDir, "models")))
-	defer mirror.Close()
+	_, mirror, _ := upstreamOf(t, "deep", "sentence.gguf")
 
 	members := []*member{realMember(t, "studio"), realMember(t, "closet"), realMember(t, "desk")}
 	for _, m := range members {
-		m.models = `replicas: 2, mirror: "` + mirror.URL + `"`
+		m.models = `replicas: 2, mirror: "` + mirror + `"`
 	}
 	form(t, members...)
 	story := readableStory(t)

@@ -215,18 +215,15 @@ func TestANodeThatCannotMakeAScoringCopySaysWhy(t *testing.T) {
 	}
 
 	for name, tc := range map[string]struct {
-		ollama  func(*testing.T) string
 		prepare func(*testing.T, *rerankingPC)
 		want    string
-		leaves  int // tiny blobs
 	}{
-		"an old Ollama":   {older, func(*testing.T, *rerankingPC) {}, "update Ollama", 1},
-		"a full disk":     {newest, withSettings("disk_reserve_bytes: 900000000000000"), "not enough disk space", 0},
-		"without copies":  {newest, withSettings("scoring_copies: false"), "models.scoring_copies", 0},
-		"damaged weights": {newest, damage, "damaged", 0},
+		"a full disk":     {withSettings("disk_reserve_bytes: 900000000000000"), "not enough disk space"},
+		"without copies":  {withSettings("scoring_copies: false"), "models.scoring_copies"},
+		"damaged weights": {damage, "damaged"},
 	} {
 		t.Run(name, func(t *testing.T) {
-			pc := startRerankingPC(t, tc.ollama(t))
+			pc := startRerankingPC(t, newest(t))
 			create(t, pc.url, "ranker", file)
 			tc.prepare(t, pc)
 			before := pc.blobs(t)
@@ -235,7 +232,7 @@ func TestANodeThatCannotMakeAScoringCopySaysWhy(t *testing.T) {
 			if status != http.StatusNotImplemented || !strings.Contains(text, tc.want) {
 				t.Errorf("got %d %s, want 501 with %q", status, text, tc.want)
 			}
-			if got := pc.blobs(t); len(got) != len(before)+tc.leaves || loadsIn(pc.ollama) > 0 {
+			if got := pc.blobs(t); len(got) != len(before) || loadsIn(pc.ollama) > 0 {
 				t.Errorf("got the blobs %v and %d loads, want %v and none", got, loadsIn(pc.ollama), before)
 			}
 		})

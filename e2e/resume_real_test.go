@@ -35,22 +35,16 @@ var exact = []string{
 // realTeller is a node that supervises a real Ollama with several slots.
 func realTeller(t *testing.T, name string) *member {
 	t.Helper()
-	return tellerOf(t, name, newest(t))
-}
-
-// tellerOf is like realTeller, with newest or older.
-func tellerOf(t *testing.T, name, ollama string) *member {
-	t.Helper()
-	m := memberOf(t, name, ollama)
+	m := realMember(t, name)
 	m.args = append(m.args, "--config", configured(t, fmt.Sprintf("engine: {slots: %d}\n", realSlots)+unfrozen))
 	m.env = exact
 	return m
 }
 
-// realCluster is three nodes with a real Ollama each, one of them older. All have the model noise loaded, and share requests evenly.
+// realCluster is three nodes with a real Ollama each. All have the model noise loaded, and share requests evenly.
 func realCluster(t *testing.T) testCluster {
 	t.Helper()
-	return replicateNoise(t, realTeller(t, "a"), realTeller(t, "b"), tellerOf(t, "c", older(t)))
+	return replicateNoise(t, realTeller(t, "a"), realTeller(t, "b"), realTeller(t, "c"))
 }
 
 // replicateNoise forms a cluster in which each member has the model noise loaded.

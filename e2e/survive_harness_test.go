@@ -75,7 +75,7 @@ func (f family) tokens(a accident, machine, prompt string, grammar bool) (all []
 		from, _ = strconv.Atoi(last[1])
 		from++
 	}
-	if from == 0 && a.thinks && !strings.Contains(prompt, "t0"+machine) { // an Ollama 0.33 asks again for the JSON after thinking
+	if from == 0 && a.thinks {
 		if !strings.HasSuffix(strings.TrimSpace(prompt), strings.TrimSpace(f.think[0])) {
 			all = append(all, f.think[0])
 		}

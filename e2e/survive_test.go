@@ -91,15 +91,10 @@ func TestResponsesWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T)
 
 func TestFieldResponsesOfEveryRendererSurviveOrAreRetried(t *testing.T) {
 	fieldDir(t)
-	all := func(ollama string) func(*testing.T) {
-		return func(t *testing.T) {
-			scripted := scriptedOllama(t, ollama)
-			for _, f := range families {
-				t.Run(f.name, func(t *testing.T) { survive(t, scripted, f) })
-			}
-		}
+	scripted := scriptedOllama(t, newest(t))
+	for _, f := range families {
+		t.Run(f.name, func(t *testing.T) { survive(t, scripted, f) })
 	}
-	atOnce(t, map[string]func(*testing.T){"newest": all(newest(t)), "older": all(older(t))})
 }
 
 // survive begins every accident on every route on machine b, and kills that machine. Machine a must do the rest.

@@ -45,10 +45,10 @@ func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	entry := &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}
 	entry.args = append(entry.args, "--config", configured(t, "schedule: {policy: weighted}\n"+unfrozen))
 	c, engines := testCluster{}, map[string]string{}
-	for _, e := range []struct{ name, ollama string }{{"older", older(t)}, {"newest", newest(t)}} {
-		engines[e.name] = startOllamaOf(t, e.ollama, []string{"OLLAMA_CONTEXT_LENGTH=512", "OLLAMA_KEEP_ALIVE=1h"})
-		args := []string{"--engine-url", tap.before(t, e.name, engines[e.name])}
-		c = append(c, &member{name: e.name, dataDir: filepath.Join(t.TempDir(), e.name), args: args})
+	for _, name := range []string{"a", "b"} {
+		engines[name] = startOllamaWith(t, []string{"OLLAMA_CONTEXT_LENGTH=512", "OLLAMA_KEEP_ALIVE=1h"})
+		args := []string{"--engine-url", tap.before(t, name, engines[name])}
+		c = append(c, &member{name: name, dataDir: filepath.Join(t.TempDir(), name), args: args})
 	}
 	form(t, c...)
 	create(t, c[0].url, "chat", file)
@@ -65,7 +65,7 @@ func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	exactly := 0
 	for i := range trainedKills {
 		q, path := questions[i%len(questions)], chatRoutes[i%len(chatRoutes)]
-		shorter := min(whole["older"][q.text].pieces, whole["newest"][q.text].pieces)
+		shorter := min(whole["a"][q.text].pieces, whole["b"][q.text].pieces)
 		at := place{pieces: 1 + random.IntN(shorter-1), share: random.Float64()}
 		eventually(t, "the door can use both machines", func() bool { return c.usable(t, entry, "chat") })
 		tap.next(at)
@@ -102,7 +102,7 @@ func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
 	t.Logf("%d of %d answers equal the undisturbed one at temperature 0: %v of %v", equal["all"], trainedKills, equal, asked)
 	t.Logf("%d answers count exactly the tokens that the engines wrote; killed: %v", exactly, killed)
 	if len(killed) != len(c) {
-		t.Errorf("only one version of Ollama was killed: %v", killed)
+		t.Errorf("only one node was killed: %v", killed)
 	}
 	if 2*equal["all"] < trainedKills {
 		t.Error("rounding cannot explain so many different answers")

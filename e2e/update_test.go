@@ -21,7 +21,7 @@ func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
 	registry.Store(first)
 	proxy := httptest.NewServer(registry)
 	t.Cleanup(proxy.Close)
-	members := []*member{realMember(t, "a"), memberOf(t, "b", older(t))}
+	members := []*member{realMember(t, "a"), realMember(t, "b")}
 	for _, m := range members {
 		m.models = "replicas: 2"
 		m.env = append(m.env, "HTTP_PROXY="+proxy.URL, "HTTPS_PROXY="+proxy.URL)

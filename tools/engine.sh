@@ -2,13 +2,11 @@
 # Fills .cache/engine with the Ollama and the models for the tests and the demo:
 #
 #   bin/ollama                               a link to the Ollama on the PATH, or else the newest version, built
-#   bin/ollama-0.33                          an older version with another model store, for tests that use both
 #   lib/ollama/{llama-server,llama-quantize} Ollama's helpers: links to those of the Ollama on the PATH, or else from Debian's testing suite
 #   lib/ollama/ggml-rpc-server               computes a part of a model for the llama-server of another machine
 #   {sentence,noise,embed}.gguf              small models of internal/lib/tinymodel
 #
 # BUILD_OLLAMA=1 ignores the Ollama on the PATH. With --demo, the script stops after the first Ollama, and fails if there is none.
-# With --short, it leaves out only the older Ollama.
 #
 # It writes nothing else except Go's caches. It does not need root, and needs a network only the first time. parts.sh says when a part is built again.
 set -euo pipefail
@@ -19,8 +17,8 @@ target=engine into=$engine
 . tools/parts.sh
 . tools/apt.sh
 
-# The oldest Ollama that runs llama-server as a child.
-oldest=0.30
+# The oldest supported Ollama, as in internal/cluster/requires.go.
+oldest=0.40
 # The Debian suite with the helpers, for machines without an Ollama.
 suite=forky
 advice="install Ollama $oldest or later from https://ollama.com/download"
@@ -41,10 +39,6 @@ main() {
 	fi
 	[[ ${1-} != --demo ]] || return 0
 	part models write_models embed.gguf "$(cat internal/lib/{gguffile,tinymodel}/*.go)"
-	[[ ${1-} != --short ]] || return 0
-	if can_build; then
-		module=tools program=ollama-0.33 part ollama-0.33 build_ollama bin/ollama-0.33 "$(cat tools/go.mod tools/go.sum)"
-	fi
 }
 
 # find_ollama looks on the PATH for an Ollama that is new enough and has its helpers, and sets $found, $found_version and $helpers.
@@ -90,23 +84,23 @@ make_ollama() {
 	fi
 	debian_part $suite llama.cpp fetch_llama_cpp lib/ollama/ggml-rpc-server "$suite $(cat tools/apt.sh)"
 	[[ -e $engine/lib/ollama/llama-server ]] || return 0
-	module=tools/ollama program=ollama part ollama build_ollama bin/ollama "$(cat tools/ollama/go.mod tools/ollama/go.sum)"
+	part ollama build_ollama bin/ollama "$(cat tools/ollama/go.mod tools/ollama/go.sum)"
 }
 
 can_build() {
 	[[ $(uname -sm) == "Linux x86_64" ]] && command -v "$(go env CC)" >/dev/null
 }
 
-# build_ollama builds $program from the version that $module requires.
+# build_ollama builds the version that tools/ollama/go.mod requires.
 build_ollama() {
 	local number
-	number=$(go list -C "$module" -m -f '{{.Version}}' github.com/ollama/ollama)
+	number=$(go list -C tools/ollama -m -f '{{.Version}}' github.com/ollama/ollama)
 	say "building ollama $number (a minute or two)"
 	# Its C code is SQLite and bindings, which compute nothing for a model. Optimizing them would take longer than all the rest.
 	# It uses nothing of the C++ library, which the tests' small Debian lacks.
-	CGO_ENABLED=1 CGO_CFLAGS=-O0 CGO_LDFLAGS=-Wl,--as-needed go build -C "$module" -ldflags "-s -w -X github.com/ollama/ollama/version.Version=${number#v}" \
-		-o "$work/$program" github.com/ollama/ollama || fail "ollama $number did not build (above)"
-	mv "$work/$program" "$engine/bin/$program"
+	CGO_ENABLED=1 CGO_CFLAGS=-O0 CGO_LDFLAGS=-Wl,--as-needed go build -C tools/ollama -ldflags "-s -w -X github.com/ollama/ollama/version.Version=${number#v}" \
+		-o "$work/ollama" github.com/ollama/ollama || fail "ollama $number did not build (above)"
+	mv "$work/ollama" "$engine/bin/ollama"
 	version="ollama ${number#v}, built"
 }
 

@@ -87,7 +87,7 @@ write_overlay() {
 }
 
 build() {
-	tools/engine.sh --short
+	tools/engine.sh
 	(make_parts)
 
 	say "building the program and the tests' own programs"

@@ -56,9 +56,6 @@ func (w writer) backgroundJob(number int) backgroundJob {
 		asker.route = oneOf(w.dice, ollamaRoutes...)
 		asker.numCtx = job.numCtx
 	}
-	if w.setup.ollama == oldOllama && b.thinks() { // it fails by itself with a format and thinking
-		job.format = nil
-	}
 
 	// The prompt that a Jinja template renders for a chat does not show where its pictures are, so nobody can continue it.
 	showsPictures := job.route == generateRoute || (job.route != completionsRoute && job.model != jinja)

@@ -4,7 +4,7 @@ import "testing"
 
 // Few seeds draw a deletion on one machine after a create, an update or a second pull on another.
 func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
-	install(t, newOllama)
+	install(t)
 	needMountNamespaces(t)
 
 	const earlier = "medium-chat"
@@ -41,7 +41,7 @@ func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
 
 // Few seeds draw a command under the very name of an original or a pulled model, at the right node and with the right key.
 func TestExamplesOfCommandsThatSpareAModel(t *testing.T) {
-	install(t, newOllama)
+	install(t)
 	needMountNamespaces(t)
 
 	const tuned = "medium"

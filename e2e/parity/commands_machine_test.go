@@ -61,7 +61,7 @@ func serveOllama(p *process, disk string, wrapper ...string) {
 	writeFile(p.t, records, "")
 
 	env := []string{"OLLAMA_HOST=" + p.address(), "OLLAMA_MODELS=" + filepath.Join(disk, "models"), "SCRIPTED_LOG=" + records}
-	p.start("/api/version", slices.Concat(env, noInternet), append(wrapper, filepath.Join(programs, "bin", newOllama), "serve")...)
+	p.start("/api/version", slices.Concat(env, noInternet), append(wrapper, filepath.Join(programs, "bin", "ollama"), "serve")...)
 }
 
 // newMachine starts a machine's Ollama, and prepares its node.
@@ -201,7 +201,7 @@ var terminalCodes = regexp.MustCompile(`(\x1b\[[0-9;?]*[a-zA-Z]|[\x{2800}-\x{28f
 
 // typeOllama runs the real `ollama` command against an Ollama or a node.
 func typeOllama(ctx context.Context, p *process, args ...string) ending {
-	return typeCommand(ctx, p, filepath.Join(programs, "bin", newOllama), args...)
+	return typeCommand(ctx, p, filepath.Join(programs, "bin", "ollama"), args...)
 }
 
 // typeCommand runs a program in the folder of a process. It gets Ctrl-C when the context ends, or after a minute.

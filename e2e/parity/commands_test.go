@@ -7,7 +7,7 @@ import (
 )
 
 func TestOllamasCommandsEndAsWithOllamaAlone(t *testing.T) {
-	install(t, newOllama)
+	install(t)
 	forEachSeed(t, func(t *testing.T, seed int) {
 		setup, steps := drawHome(seed)
 		if setup.smallDisks || setup.takeover {

@@ -72,7 +72,7 @@ func beginDay(t *testing.T, s setup) *day {
 }
 
 // awaitManifests waits until the node has read each model's manifest from a container. It gives the model a second name for that,
-// and Ollama 0.33 can fail a request that comes just while it deletes a name.
+// which must be gone before the day begins.
 func (d *day) awaitManifests() {
 	if !d.setup.container {
 		return

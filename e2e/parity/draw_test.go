@@ -8,13 +8,9 @@ import (
 	"time"
 )
 
-// The Ollamas of `make engine`.
-const newOllama, oldOllama = "ollama", "ollama-0.33"
-
 // setup is what stays the same for a day, apart from the settings that Ollama begins with.
 type setup struct {
 	seed       int // decides the identities of the nodes
-	ollama     string
 	settings   settings
 	maxWindow  int  // context.max
 	container  bool // the node cannot read Ollama's files
@@ -26,8 +22,8 @@ type setup struct {
 }
 
 func (s setup) String() string {
-	text := fmt.Sprintf("%s %s, context.max %d, in a container: %t, separate entry node: %t, VRAM: %d MiB",
-		s.ollama, s.settings, s.maxWindow, s.container, s.entryApart, s.vram)
+	text := fmt.Sprintf("%s, context.max %d, in a container: %t, separate entry node: %t, VRAM: %d MiB",
+		s.settings, s.maxWindow, s.container, s.entryApart, s.vram)
 	if s.paging > 0 {
 		text += fmt.Sprintf(", paging with %d MiB for other programs", s.paging)
 	}
@@ -81,7 +77,7 @@ func (r dice) maybe(p float64, values ...any) any {
 func drawDay(seed int, gpu bool) (setup, []step) {
 	r := dice{rand.New(rand.NewPCG(uint64(seed), 0))}
 	s := setup{
-		ollama: oneOf(r, newOllama, newOllama, oldOllama), settings: r.settings(), maxWindow: oneOf(r, 12288, 16384, 16384, 16384, 32768, 32768, 65536),
+		settings: r.settings(), maxWindow: oneOf(r, 12288, 16384, 16384, 16384, 32768, 32768, 65536),
 		seed: seed, container: r.chance(0.25), entryApart: r.chance(0.3),
 	}
 	models := chatModels
@@ -188,14 +184,10 @@ func (w writer) client(name, route string) *client {
 	if route == chatRoute || route == generateRoute {
 		c.numCtx, c.truncate, c.format = w.maybe(0.15, 2048, 8192, 16384), w.maybe(0.1, true, false), w.maybe(0.1, "json")
 	}
-	if w.setup.ollama == oldOllama && sees(c.model) { // it fails by itself with a format, thinking and pictures
-		c.format = nil
-	}
 	if route == responsesRoute {
 		c.truncation = w.maybe(0.3, "auto", "disabled")
 	}
-	// On /v1, Ollama 0.33 ignores keep_alive. A converted request gets it.
-	if route == chatRoute || route == generateRoute || route == chatCompletionsRoute && w.setup.ollama == newOllama {
+	if route == chatRoute || route == generateRoute || route == chatCompletionsRoute {
 		c.keepAlive = w.maybe(0.2, "10m", "1h", 0, -1)
 	}
 	return c

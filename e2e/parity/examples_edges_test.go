@@ -10,7 +10,7 @@ import (
 // Ollama keeps all messages if they exactly fill the window, but its runner needs room for one more token.
 func promptFillsLargestWindow(t *testing.T) {
 	const largest = 8192
-	d := beginDay(t, setup{ollama: newOllama, maxWindow: largest})
+	d := beginDay(t, setup{maxWindow: largest})
 	ask := func(route string, words int) (alone, ours outcome) {
 		messages := []object{
 			{"role": "user", "content": "Write."},
@@ -60,7 +60,7 @@ func shortTextOfAJobBeforeDirectReload(t *testing.T) {
 	owner := visitor{client: &client{name: "the owner", route: chatRoute, model: gemma, numCtx: 8192}, tokens: 20, style: prose}
 	owner.directly = true
 
-	d := beginDay(t, setup{ollama: oldOllama, maxWindow: 32768, settings: settings{"OLLAMA_KEEP_ALIVE=0"}})
+	d := beginDay(t, setup{maxWindow: 32768, settings: settings{"OLLAMA_KEEP_ALIVE=0"}})
 	for number := 1; number <= 3; number++ {
 		d.follow(overlap{number: number, holdIn: inResponse, visitors: []visitor{job, owner}})
 	}
@@ -69,7 +69,7 @@ func shortTextOfAJobBeforeDirectReload(t *testing.T) {
 // The owner's num_ctx happens to be the default from before Ollama's restart.
 func ownersNumCtxLikeOldDefault(t *testing.T) {
 	c := &client{name: "a client", route: chatRoute, model: qwen}
-	beginDay(t, setup{ollama: newOllama, maxWindow: 12288, settings: settings{"OLLAMA_CONTEXT_LENGTH=2048"}}).follow(
+	beginDay(t, setup{maxWindow: 12288, settings: settings{"OLLAMA_CONTEXT_LENGTH=2048"}}).follow(
 		turn{client: c, number: 1, kind: question, style: prose, tokens: 3000},
 		restartOllama{settings{"OLLAMA_CONTEXT_LENGTH=32768"}},
 		ownerAsks{model: qwen, keepAlive: -1, numCtx: 2048},
@@ -81,7 +81,7 @@ func ownersNumCtxLikeOldDefault(t *testing.T) {
 // No load shows whether the model evicts the pinned one, so only the prompt's first round may try that.
 func growthBesidePinWithoutKeepAlive(t *testing.T) {
 	c := &client{name: "a client", route: chatCompletionsRoute, model: plain}
-	d := beginDay(t, setup{ollama: newOllama, maxWindow: 32768, settings: settings{"OLLAMA_KEEP_ALIVE=0"}})
+	d := beginDay(t, setup{maxWindow: 32768, settings: settings{"OLLAMA_KEEP_ALIVE=0"}})
 	d.follow(
 		turn{client: c, number: 1, kind: question, style: prose, tokens: 20},
 		load{model: embedder, keepAlive: -1},

@@ -10,11 +10,11 @@ import (
 )
 
 // usualSetup is the newer Ollama and a node, both at their defaults.
-var usualSetup = setup{ollama: newOllama, maxWindow: 65536}
+var usualSetup = setup{maxWindow: 65536}
 
 // TestExamples has faults that random days and reviews have found, and that need a real Ollama.
 func TestExamples(t *testing.T) {
-	install(t, newOllama, oldOllama)
+	install(t)
 	for name, test := range map[string]func(*testing.T){
 		"a refused photo does not count as a crash":                             refusedPhoto,
 		"a node that starts before Ollama grows a shared runner":                nodeStartsBeforeOllama,
@@ -195,7 +195,7 @@ func evictionBeforeTruncation(t *testing.T) {
 	held := visitor{client: &client{name: "the held request", route: chatRoute, model: qwen}, tokens: 20, style: prose}
 	direct := visitor{client: &client{name: "the owner", route: chatRoute, model: plain}, tokens: 20, style: prose, directly: true}
 
-	beginDay(t, setup{ollama: newOllama, maxWindow: 12288}).follow(
+	beginDay(t, setup{maxWindow: 12288}).follow(
 		restartOllama{settings{"OLLAMA_KEEP_ALIVE=-1", "OLLAMA_MAX_LOADED_MODELS=1"}},
 		turn{client: c, number: 1, kind: question, style: prose, tokens: 9000},
 		overlap{number: 2, holdIn: inLoad, visitors: []visitor{held, direct}},

@@ -10,16 +10,12 @@ var (
 		"Ollama's own limit on output tokens is ten times the context window.")
 	keepAliveLines = exemption.New("requests/keep-alive-lines",
 		"The node sends keep-alives before a slow response.")
-	convertedFields = exemption.New("requests/converted-fields",
-		"A converted response has the fields of a newer Ollama than 0.33.")
 	fieldsLostByPause = exemption.New("requests/fields-lost-by-pause",
 		"A paused response may lack its timings and its count of cached tokens.")
 	thinkingRecounted = exemption.New("requests/thinking-recounted",
 		"After a pause, the thinking counts as prompt, where its end takes several tokens.")
 	thinkingUnseen = exemption.New("requests/thinking-unseen",
 		"Ollama drops Gemma's thinking on some routes, so no node knows that of a paused job.")
-	secondPassForFormat = exemption.New("requests/second-pass-for-format",
-		"Ollama 0.33 has the model think first, and then asks again with the grammar.")
 	continuationSampling = exemption.New("requests/continuation-sampling",
 		"A continuation has only the rest of the limit, and may be a raw prompt.")
 	continuationWithoutGrammar = exemption.New("requests/continuation-without-grammar",

@@ -68,7 +68,7 @@ func (w writer) overlap(number int) overlap {
 	numGPU := w.maybe(0.15, 0)
 	if o.holdIn != inLoad && w.chance(0.6) {
 		before := w.visitor("an earlier request", model, numGPU)
-		if before.takesKeepAlive(w.setup) {
+		if before.takesKeepAlive() {
 			before.keepAlive = w.maybe(0.7, -1, "1h")
 		}
 		o.before = &before
@@ -111,7 +111,7 @@ func (w writer) latecomer(index int, model string, numGPU any) visitor {
 		v = w.visitor(name, model, w.maybe(0.3, 0))
 	}
 
-	if v.takesKeepAlive(w.setup) {
+	if v.takesKeepAlive() {
 		v.keepAlive = w.maybe(0.4, -1, -1, "1h", "10m")
 	}
 	v.directly = !v.isJob && !v.mayOutgrow() && w.chance(0.2)
@@ -141,9 +141,7 @@ func (w writer) visitor(name, model string, numGPU any) visitor {
 	v.numCtx = w.maybe(0.25, 2048, 8192)
 	v.echoes = w.chance(0.08)
 	v.think = w.maybe(0.3, false)
-	if w.setup.ollama == newOllama || !sees(model) { // see writer.client
-		v.format = w.maybe(0.25, schema)
-	}
+	v.format = w.maybe(0.25, schema)
 	if route == generateRoute {
 		v.context = w.maybe(0.3, []int{1, 2, 3})
 	}
@@ -170,8 +168,8 @@ func asJob(v visitor) visitor {
 	return v
 }
 
-func (v visitor) takesKeepAlive(s setup) bool {
-	return strings.HasPrefix(v.route, "/api/") || v.route == chatCompletionsRoute && s.ollama == newOllama
+func (v visitor) takesKeepAlive() bool {
+	return strings.HasPrefix(v.route, "/api/") || v.route == chatCompletionsRoute
 }
 
 // request writes the visitor's request. word goes at the end of its prompt, where no truncation drops it.

@@ -40,7 +40,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestANodeIsNeverWorseThanOllamaAlone(t *testing.T) {
-	install(t, newOllama, oldOllama)
+	install(t)
 	t.Cleanup(func() { t.Logf("%d of %d background jobs were paused", jobsPaused.Load(), jobsPlayed.Load()) })
 	forEachSeed(t, func(t *testing.T, seed int) {
 		setup, steps := drawDay(seed, *onGPUs)
@@ -82,15 +82,13 @@ func play(t *testing.T, s setup, steps []step) result {
 var debugLines = regexp.MustCompile(`.* level=DEBUG .*\n`)
 
 // install fills the folder programs. An Ollama looks for its runner beside its own file, so it is copied.
-func install(t *testing.T, ollamas ...string) {
+func install(t *testing.T) {
 	testenv.Long(t)
-	engine := os.Getenv("OLLAMAMAX_ENGINE")
-	for _, name := range ollamas {
-		if _, err := os.Stat(filepath.Join(engine, "bin", name)); err != nil {
-			testenv.Missing(t, "Ollama 0.33 and a newer one", "run `make test-all` on Linux for amd64, with a C compiler")
-		}
-		run(t, "install", "-D", filepath.Join(engine, "bin", name), filepath.Join(programs, "bin", name))
+	ollama := filepath.Join(os.Getenv("OLLAMAMAX_ENGINE"), "bin", "ollama")
+	if _, err := os.Stat(ollama); err != nil {
+		testenv.Missing(t, "Ollama 0.40 or later", "install it from https://ollama.com/download, and run `make test-all`")
 	}
+	run(t, "install", "-D", ollama, filepath.Join(programs, "bin", "ollama"))
 
 	if !isBuilt {
 		build(t)

@@ -166,7 +166,7 @@ func (o *ollama) serve(s settings) {
 	env := []string{"OLLAMA_HOST=" + o.address(), "OLLAMA_MODELS=" + models, "SCRIPTED_LOG=" + o.records.Name()}
 	env = append(env, "GOGC=400") // the two Ollamas and their runners take most of the test's CPU time
 	env = append(env, "SCRIPTED_HOLD="+o.holdFile(), "SCRIPTED_GATE="+o.gateFile())
-	o.start("/api/version", slices.Concat(env, s, o.gpuSettings()), filepath.Join(programs, "bin", o.setup.ollama), "serve")
+	o.start("/api/version", slices.Concat(env, s, o.gpuSettings()), filepath.Join(programs, "bin", "ollama"), "serve")
 }
 
 // holdFile stops the runner in the middle of a response that counts, for as long as it exists.

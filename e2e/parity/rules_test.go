@@ -71,7 +71,7 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 	if lost := without(readAlone, read); len(lost) > 0 {
 		d.broke(readsLess, "it lacks %d of %d markers. Alone: %s. Through the node: %s", len(lost), len(readAlone), &alone, &ours)
 	}
-	if len(ours.prompts) > 1 && !d.excused(secondPassForFormat, c.format != nil && len(ours.prompts) == 2) {
+	if len(ours.prompts) > 1 {
 		d.broke(moreWork, "the model has read %d prompts; the first had %d tokens in a window of %d: %.200q. Then %s",
 			len(ours.prompts), ours.prompts[0].Tokens, ours.prompts[0].Window, ours.prompts[0].Text, &ours)
 	}
@@ -161,9 +161,7 @@ var (
 	varying = regexp.MustCompile(`^((.*_)?id|created|.*_at|.*_duration|.*_ms|.*_per_second)$`)
 	// withoutKeepAlives removes the keep-alives that the node sends before a slow response.
 	withoutKeepAlives = strings.NewReplacer(": keep-alive\n", "", "event: ping\ndata: {\"type\":\"ping\"}\n\n", "")
-	// newFields are what a converted response may have beyond that of Ollama 0.33, or lack although it is null there.
-	newFields = []string{"timings", "prompt_tokens_details", "cache_read_input_tokens", "description", "strict"}
-	counts    = regexp.MustCompile(`^((prompt|input|total)_tokens|prompt_eval_count|prompt_n|context)$`)
+	counts            = regexp.MustCompile(`^((prompt|input|total)_tokens|prompt_eval_count|prompt_n|context)$`)
 	// lostByPause are the fields that a paused response may lack.
 	lostByPause  = []string{"timings", "prompt_eval_cached_count", "prompt_tokens_details", "cache_read_input_tokens"}
 	outputCounts = regexp.MustCompile(`^((completion|output|total)_tokens|eval_count)$`)
@@ -177,8 +175,7 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	hasThought := strings.Contains(lastOfJob(alone).Text, "<|think|>")
 	thoughtUnseen := ours.wasPaused && isPlain && hasThought && !strings.Contains(alone.text, `"thinking"`)
 	c := comparison{samePrompt: samePrompt, granted: map[*exemption.Exemption]bool{
-		keepAliveLines: true, convertedFields: d.setup.ollama == oldOllama,
-		fieldsLostByPause: ours.wasPaused, thinkingRecounted: recounted, thinkingUnseen: thoughtUnseen,
+		keepAliveLines: true, fieldsLostByPause: ours.wasPaused, thinkingRecounted: recounted, thinkingUnseen: thoughtUnseen,
 	}}
 	if want, got := c.describe(alone), c.describe(ours); want != got {
 		d.broke(otherResponse, "%s", contrast(want, got))
@@ -186,7 +183,7 @@ func (d *day) checkResponse(alone, ours outcome, samePrompt bool) {
 	}
 
 	// An exemption has applied if the responses differ without it.
-	for _, e := range []*exemption.Exemption{keepAliveLines, convertedFields, fieldsLostByPause, thinkingUnseen, thinkingRecounted} {
+	for _, e := range []*exemption.Exemption{keepAliveLines, fieldsLostByPause, thinkingUnseen, thinkingRecounted} {
 		if c.granted[e] {
 			c.granted[e] = false
 			c.granted[e] = d.excused(e, c.describe(alone) != c.describe(ours))
@@ -211,11 +208,8 @@ func (c comparison) masks(key string) bool {
 // describe returns the parts of a response that must be equal.
 func (c comparison) describe(o outcome) string {
 	var ignored []string
-	if c.granted[convertedFields] {
-		ignored = append(ignored, newFields...)
-	}
 	if c.granted[fieldsLostByPause] {
-		ignored = append(ignored, lostByPause...)
+		ignored = lostByPause
 	}
 	if c.granted[keepAliveLines] {
 		o.text = withoutKeepAlives.Replace(o.text)
