@@ -45,8 +45,9 @@ func TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU(t *testing.T) {
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	engine := enginetest.New(enginetest.Config{
-		Models: []enginetest.Model{{Name: "coder", Size: 10 << 30}},
-		GPU:    &enginetest.GPU{VRAM: 16 << 30, RAM: 32 << 30},
+		Models:  []enginetest.Model{{Name: "coder", Size: 10 << 30}},
+		GPU:     &enginetest.GPU{VRAM: 16 << 30, RAM: 32 << 30},
+		Version: enginetest.OutdatedVersion,
 	})
 	engine.TakeVRAM(9 << 30)
 	server := httptest.NewServer(engine)

@@ -5,6 +5,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/demo"
 )
 
@@ -14,7 +15,7 @@ func demoCommand() *cobra.Command {
 		Use:   "demo",
 		Short: "Run a demo cluster on this machine and watch a mid-stream failover",
 		Long: "Runs a cluster on this machine, and kills one of its nodes in the middle of a response. " +
-			"It needs Ollama " + demo.OldestOllama + " or later.\n" +
+			"It needs Ollama " + cluster.OldestOllama + " or later.\n" +
 			"Each node starts a separate Ollama with a temporary folder and tiny models. Your own Ollama and its models are not touched.",
 		Args: noArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -1,6 +1,6 @@
 // Reads the Overview and the list of nodes in a real browser: first of a real cluster, and then of invented machines.
 import assert from 'node:assert/strict'
-import { assertAbsent, eventually, launch } from './browser.mjs'
+import { assertAbsent, eventually, expect, launch } from './browser.mjs'
 import { checkLooks, keepUpdating, watch } from './checks.mjs'
 
 const { PC: pc, MARKUP: markup } = process.env
@@ -56,6 +56,8 @@ async function realCluster() {
   })
 
   await (await findings).finished()
+  await expect(page.locator('.findings li')).toHaveText([/^pc: Ollama 0\.33\.0 .* Update it to 0\.40 or later\.$/])
+  await expect(page.locator('.findings li')).toBeVisible()
   await check('overview')
   await assertAbsent(page.getByText(/warnings? from ollamamax doctor/), 'the Overview has a needless warning')
 

@@ -7,6 +7,9 @@ import (
 	"golang.org/x/mod/semver"
 )
 
+// OldestOllama is the oldest supported version of Ollama. An older one is not refused, but lacks some features.
+const OldestOllama = "0.40"
+
 // maxRequires limits the length of Model.Requires, which comes from a registry.
 const maxRequires = 32
 
@@ -39,6 +42,9 @@ func (e *Engine) TooOldFor(requires string) bool {
 	release := e.OllamaRelease()
 	return release != "" && semver.Compare("v"+requires, "v"+release) > 0
 }
+
+// IsOutdated reports whether the engine is known to be an Ollama before OldestOllama.
+func (e *Engine) IsOutdated() bool { return e.TooOldFor(OldestOllama) }
 
 // UpgradeAdvice is a sentence about the nodes whose Ollamas are too old for a model.
 func UpgradeAdvice(model, requires string, nodes ...*Node) string {

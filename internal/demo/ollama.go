@@ -11,15 +11,12 @@ import (
 	"runtime"
 	"slices"
 
+	"golang.org/x/mod/semver"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/bounded"
 	"github.com/ollamamax/ollamamax/internal/service"
 )
-
-// OldestOllama is the oldest Ollama that OllamaMax is tested with, and so the one that users are told to have.
-const OldestOllama = "0.33"
-
-// oldestAccepted is the oldest Ollama that runs llama-server as a child process. The demo's models are made for that.
-const oldestAccepted = "0.30"
 
 // findOllama returns the absolute path of the ollama program that the user has given, or else of an installed one.
 // scratch is a folder that the program may take for its home.
@@ -45,11 +42,11 @@ func findOllama(ctx context.Context, given, scratch string) (string, error) {
 		}
 
 		version := ollamaVersion(ctx, path, scratch)
-		if slices.Compare(versionNumbers(version), versionNumbers(oldestAccepted)) >= 0 {
+		if semver.Compare("v"+version, "v"+cluster.OldestOllama) >= 0 {
 			return filepath.Abs(path)
 		}
 		problem = fmt.Errorf("the demo needs Ollama %s or later, but the version of %s is %s: update it %s",
-			OldestOllama, path, version, advice)
+			cluster.OldestOllama, path, version, advice)
 	}
 	return "", problem
 }
@@ -69,11 +66,4 @@ func ollamaVersion(ctx context.Context, program, home string) string {
 		return string(found[1])
 	}
 	return "unknown"
-}
-
-// versionNumbers returns the first two numbers of a version. A number that is missing counts as 0.
-func versionNumbers(version string) []int {
-	numbers := make([]int, 2)
-	_, _ = fmt.Sscanf(version, "%d.%d", &numbers[0], &numbers[1])
-	return numbers
 }

@@ -14,7 +14,8 @@ func TestTheDemoFindsAnOllamaOrSaysWhatToDo(t *testing.T) {
 		"":        "found none on this machine: install it from https://ollama.com/download",
 		"0.9.6":   "is 0.9.6: update it from https://ollama.com/download",
 		"nothing": "is unknown: update it",
-		"0.30.0":  "",
+		"0.39.9":  "needs Ollama 0.40 or later",
+		"0.40.0":  "",
 		"1.2.0":   "",
 	} {
 		dir := t.TempDir()

@@ -39,6 +39,7 @@ const (
 	TopicOffload  Topic = "offload"
 	TopicKVCache  Topic = "kv_cache"
 	TopicReplicas Topic = "replicas"
+	TopicOutdated Topic = "outdated_ollama"
 )
 
 // Problem reports whether there is something to fix.
@@ -87,6 +88,7 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 		diagnoseSettingsFile(n, add)
 		for t := range n.Targets() {
 			diagnoseEngine(t, add)
+			found.warnings = append(found.warnings, warnIfOutdated(t)...)
 			found.warnings = append(found.warnings, diagnoseExposure(t, network.Exposed)...)
 		}
 		diagnoseHardware(n, faults, add, found.warn(TopicOffload))

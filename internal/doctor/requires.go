@@ -1,6 +1,7 @@
 package doctor
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -8,6 +9,26 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
+
+// warnIfOutdated returns a warning for an Ollama that is older than the oldest supported one. It has no remedy, so that it takes one line.
+func warnIfOutdated(t cluster.Target) []Finding {
+	// A fallback provider's software is not the user's to update.
+	if !t.Engine.IsOutdated() || t.IsFallback() {
+		return nil
+	}
+
+	what := fmt.Sprintf("Ollama %s is no longer supported, so some features may not work. Update it to %s or later",
+		t.Engine.OllamaRelease(), cluster.OldestOllama)
+	return []Finding{{Where: t.Name(), What: what, Warning: true, Topic: TopicOutdated}}
+}
+
+// OutdatedOllamaNote returns what `ollamamax install` says if its node's Ollama is older than the oldest supported one, or else "".
+func OutdatedOllamaNote(n *cluster.Node) (note string) {
+	for _, f := range warnIfOutdated(n.Main()) {
+		note += f.Where + ": " + f.What + ".\n"
+	}
+	return note
+}
 
 // WarnOfOldOllamas returns a warning for each placed model that needs a newer Ollama than some nodes have. Only nodes that have a replica,
 // or could supply a missing one, are counted.

@@ -1,12 +1,44 @@
 package doctor
 
 import (
+	"slices"
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 )
+
+func TestOnlyAnOutdatedOllamaGetsAWarningOfOneLine(t *testing.T) {
+	const advice = " is no longer supported, so some features may not work. Update it to 0.40 or later."
+	for _, tc := range []struct {
+		kind          cluster.EngineKind
+		version, want string
+	}{
+		{cluster.Ollama, "0.33.0", "WARN  nas: Ollama 0.33.0" + advice},
+		{cluster.Ollama, "0.9.6", "WARN  nas: Ollama 0.9.6" + advice},
+		{cluster.Ollama, "0.39.9-rc1", "WARN  nas: Ollama 0.39.9" + advice},
+		{cluster.Ollama, "0.40.0-rc1", ""},
+		{cluster.Ollama, "0.40.0", ""},
+		{cluster.Ollama, "1.0.0", ""},
+		{cluster.Ollama, "0.0.0", ""},
+		{cluster.Ollama, "", ""},
+		{cluster.Ollama, "nightly", ""},
+		{cluster.OpenAI, "0.35.0", ""},
+	} {
+		engine := &cluster.Engine{Kind: tc.kind, Abilities: abilitytest.Of(tc.kind), Version: tc.version, Condition: cluster.EngineReady}
+		nas := &cluster.Node{ID: "nas", Name: "nas", Condition: cluster.Alive, State: cluster.Active, Engine: engine}
+		findings := Diagnose(api.Status{Nodes: []*cluster.Node{nas}}, api.Network{}, nil)
+
+		got := ""
+		for _, f := range slices.DeleteFunc(findings, func(f Finding) bool { return f.Topic != TopicOutdated }) {
+			got += f.String()
+		}
+		if got != tc.want {
+			t.Errorf("%s %q: got %q, want %q", tc.kind, tc.version, got, tc.want)
+		}
+	}
+}
 
 func TestAnOldOllamaIsNamedWhereItCostsAReplica(t *testing.T) {
 	node := func(name, version string, models ...cluster.Model) *cluster.Node {

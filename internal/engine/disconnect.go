@@ -10,7 +10,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// This file works around a bug in Ollama (ollama/ollama#17131, in 0.33 and 0.40): if a client disconnects in mid-stream, Ollama can hang
+// This file works around a bug in Ollama (ollama/ollama#17131, in 0.40): if a client disconnects in mid-stream, Ollama can hang
 // forever, and serves no more prompts for that model. What matters is how Ollama's handler learns of the disconnect:
 //
 //   - If a read shows it, the handler returns at once. The goroutine that holds the model's slot may still be handing it a token, and

@@ -108,7 +108,7 @@ func (n fakeNetwork) Dial(_ context.Context, _, address string) (net.Conn, error
 		return nil, syscall.ECONNREFUSED
 	}
 
-	status := api.Status{Self: "1", Leader: "1", Nodes: []*cluster.Node{{ID: "1", Version: "1.0.0"}}}
+	status := api.Status{Self: "1", Leader: "1", Nodes: []*cluster.Node{{ID: "1", Name: "pc", Version: "1.0.0", Engine: n.pc.engine}}}
 	if n.pc.hasPeer {
 		status.Nodes = append(status.Nodes, &cluster.Node{ID: "2", Version: "1.0.0"})
 	}

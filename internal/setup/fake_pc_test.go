@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/config"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/service"
@@ -58,6 +59,7 @@ type pcState struct {
 	hasPeer    bool // the node is in a cluster with another one
 	hasRefused bool // a change of the firewall
 
+	engine      *cluster.Engine // as the node reports it
 	ollama      ollamaKind
 	ollamaAt    string // "" while it is not running
 	ollamaReady time.Time

@@ -262,6 +262,7 @@ func (in *installation) finish(ctx context.Context) (err error) {
 	}
 	in.printNextSteps(ctx, status, apiURL)
 	in.Say("%s", doctor.ModelFolderNote(SelfIn(status)))
+	in.Say("%s", doctor.OutdatedOllamaNote(SelfIn(status)))
 
 	if len(status.Nodes) > 1 && in.request.Screen != Window {
 		if err := OfferSharing(ctx, c, in.User); err != nil {

@@ -122,7 +122,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 					}
 				}
 			}
-			if r := n.Ask("GET", "/api/version", ""); r.Body != `{"version":"0.33.0"}` {
+			if r := n.Ask("GET", "/api/version", ""); r.Body != `{"version":"0.40.4"}` {
 				t.Errorf("%s: version: %v", n.Name, r)
 			}
 		}

@@ -24,7 +24,6 @@ const (
 // homeModel thinks for half of each response, unless the request says no.
 func homeModel(s *clustertest.Setup) {
 	s.Engine.Models = []enginetest.Model{{Name: "m", Thinking: true, Vision: true}}
-	s.Engine.Version = "0.40.4"
 	s.Engine.Length = documentTokens
 	s.Engine.Thoughts = documentTokens / 2
 	s.Engine.Prefill = 1000

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest"
+	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
 func TestAPausedDocumentEndsWhereItsJSONCloses(t *testing.T) {
@@ -98,7 +99,7 @@ func TestABufferedJobGetsKeepAlivesWhileItIsPaused(t *testing.T) {
 
 func TestAnOldOllamaPutsNoDocumentIntoThePausedThinking(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		n := c.Start(1, plainOllama, homeModel, func(s *clustertest.Setup) { s.Engine.Version = "0.33.0" })[0]
+		n := c.Start(1, plainOllama, homeModel, func(s *clustertest.Setup) { s.Engine.Version = enginetest.OutdatedVersion })[0]
 		c.Load("m", n)
 		got, _, _ := generateBeside(t, n, withSchema, "curl/8.0", 5*time.Second)
 

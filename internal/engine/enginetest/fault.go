@@ -35,7 +35,7 @@ const (
 	FaultTwice FaultKind = "twice"
 	// FaultBusy answers new requests with 503, and with Retry-After if Delay is at least a second.
 	FaultBusy FaultKind = "busy"
-	// FaultRepeat makes every token of a new response a G, as a GPU in a bad state does. The response ends as in Ollama 0.33.
+	// FaultRepeat makes every token of a new response a G, as a GPU in a bad state does. Ollama then aborts the response.
 	FaultRepeat FaultKind = "repeat"
 	// FaultRepeatUntilLoad is a FaultRepeat that the next load of a model cures.
 	FaultRepeatUntilLoad FaultKind = "repeat-until-load"
@@ -144,7 +144,7 @@ func (ex *exchange) breakResponse(f *activeFault) {
 		if ex.sent == 0 {
 			ex.fail(http.StatusInternalServerError, runnerDied)
 		} else {
-			_ = ex.write(ex.format.crashRecord())
+			_ = ex.write(ex.format.errorRecord(runnerDied))
 		}
 	case FaultReset:
 		reset(ex.w)

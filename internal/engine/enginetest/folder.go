@@ -32,7 +32,8 @@ const (
 	mediaSystem   = "application/vnd.ollama.image.system"
 )
 
-// folder is a store of models on disk, in the layout of Ollama 0.33. It caches nothing, because others may change the files at any time.
+// folder is a store of models on disk, in the layout from before Ollama 0.40, which later versions still read.
+// It caches nothing, because others may change the files at any time.
 type folder struct {
 	dir      string
 	partSize int64 // bytes that a pull or a push moves in one request

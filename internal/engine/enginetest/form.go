@@ -31,13 +31,13 @@ func (f apiFormat) streamType() string {
 	return "application/x-ndjson"
 }
 
-// crashRecord returns the record that ends a stream when the runner dies.
-func (f apiFormat) crashRecord() []byte {
+// errorRecord returns the record that ends a stream with an error.
+func (f apiFormat) errorRecord(text string) []byte {
 	// On /v1, Ollama's converters mistake the error for an empty record. The format of embeddings has no records.
 	if f.v1 && f.record != nil {
 		return f.record(api.ChatResponse{})
 	}
-	return append(marshal(f.errorBody(http.StatusInternalServerError, runnerDied)), '\n')
+	return append(marshal(f.errorBody(http.StatusInternalServerError, text)), '\n')
 }
 
 func ollamaError(_ int, text string) any { return map[string]string{"error": text} }

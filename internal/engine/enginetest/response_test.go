@@ -117,9 +117,9 @@ func TestWhatARequestAsksForShapesTheResponse(t *testing.T) {
 	if !slices.Equal(one, again) || slices.Equal(one, plain) || slices.Equal(one, random) {
 		t.Errorf("sampled: %q, again %q, without a seed %q", one, again, random)
 	}
-	got, last := r.say("/api/generate", `{"model":"m","prompt":"REPEAT"}`)
-	if len(got) != maxRepeats || got[0] != got[30] || last.Done {
-		t.Errorf("a model that repeats itself: %q %+v", got, last)
+	repeating := r.post("/api/generate", `{"model":"m","prompt":"REPEAT"}`)
+	if strings.Count(repeating, `"done":false`) != maxRepeats || !strings.HasSuffix(repeating, "token repeat limit reached\"}\n") {
+		t.Errorf("a model that repeats itself: %s", repeating)
 	}
 }
 

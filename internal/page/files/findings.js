@@ -65,6 +65,9 @@ function current() {
 /** @type {(f: Finding) => boolean} */
 const isProblem = f => f.status === 'fix';
 
+/** @type {(f: Finding) => boolean} */
+const isOutdatedOllama = f => f.topic === 'outdated_ollama';
+
 /** The number of findings that need a fix. The others are warnings. */
 export const problemsFound = () => current().filter(isProblem).length;
 
@@ -83,14 +86,14 @@ function item(f) {
 }
 
 /**
- * Lists the first problems. Warnings are folded away, because their cause may be intended.
+ * Lists the first problems and outdated Ollamas. Other warnings are folded away, because their cause may be intended.
  * @returns {HTMLElement | false}
  */
 export function findings() {
   const all = current();
   const problems = all.filter(isProblem);
-  const warnings = all.filter(f => !isProblem(f));
-  const unfolded = problems.slice(0, maxUnfolded);
+  const warnings = all.filter(f => !isProblem(f) && !isOutdatedOllama(f));
+  const unfolded = [...problems.slice(0, maxUnfolded), ...all.filter(isOutdatedOllama)];
   const further = problems.slice(maxUnfolded);
   const counts = [further.length && plural(further.length, 'more problem'), warnings.length && plural(warnings.length, 'warning')];
   const folded = [...further, ...warnings];

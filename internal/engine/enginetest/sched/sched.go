@@ -1,4 +1,4 @@
-// Package sched models how the scheduler of Ollama 0.33 to 0.40 loads and unloads models. It has no lock, clock or goroutine, so a
+// Package sched models how the scheduler of Ollama 0.40 loads and unloads models. It has no lock, clock or goroutine, so a
 // test can try every order of events. These are its rules:
 //
 //   - A request that matches a loaded runner uses it at once, ahead of all waiting requests. Its keep_alive, if it has one, replaces
