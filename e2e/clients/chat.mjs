@@ -409,15 +409,9 @@ async function limits() {
 }
 
 async function theNextPerson() {
-  // As an older Ollama, which does not list what its models can do.
-  await page.route('**/api/tags', async (route) => {
-    const listed = await (await route.fetch()).json()
-    await route.fulfill({ json: { models: listed.models.map((m) => ({ ...m, capabilities: undefined })) } })
-  })
   await signOut()
   await signIn('bob')
   await expect.poll(async () => (await models()).filter((name) => !name.startsWith('<')).sort()).toEqual(['sees', 'talks'])
-  await page.unrouteAll({ behavior: 'wait' })
   await press('Chat history')
   await see('There are no chats yet.')
   await press('Close')

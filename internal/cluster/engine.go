@@ -77,10 +77,9 @@ type Obstacle struct {
 
 // The causes of Engine.NoCopies.
 const (
-	CauseNoEntrance  Cause = "no_entrance"   // the node listens nowhere that the engine could reach
-	CauseFirewall    Cause = "firewall"      // the node listens for the engine, and nothing arrives
-	CauseEngineProxy Cause = "engine_proxy"  // the engine sends its requests for the node to a proxy
-	CauseNeedsPort80 Cause = "needs_port_80" // the engine can only use a registry at port 80
+	CauseNoEntrance  Cause = "no_entrance"  // the node listens nowhere that the engine could reach
+	CauseFirewall    Cause = "firewall"     // the node listens for the engine, and nothing arrives
+	CauseEngineProxy Cause = "engine_proxy" // the engine sends its requests for the node to a proxy
 )
 
 // Called returns what users call the engine's program, such as "ollama" or "vLLM".

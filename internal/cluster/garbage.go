@@ -4,7 +4,7 @@ package cluster
 // equal tokens it ends with, and reason is why it has ended, if the engine has said that.
 //
 // Such a GPU never generates the token that ends a response, so the reason "stop" rules garbage out. Other endings prove nothing.
-// Ollama 0.33 stops a repetition silently, and 0.40 stops it with an error that streams on /v1 hide. Neither stops it if llama-server
+// Ollama stops a repetition with an error, which streams on /v1 hide. It does not stop it if llama-server
 // applies the chat template or if MLX runs the model.
 func IsGarbage(tokens, repeats int, reason string) bool {
 	const minRepeats = 16

@@ -41,7 +41,7 @@ func benchGateway(b *testing.B, response string, contentType string, record func
 	node := &cluster.Node{
 		ID: "a", Name: "a", Condition: cluster.Alive, State: cluster.Active,
 		Slots:  cluster.Slots{Total: 1 << 20},
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.40.4"},
 		Models: []cluster.Model{{Name: "m", Digest: "1"}},
 		Loaded: []cluster.Loaded{{Name: "m", ContextLength: 4096}},
 	}

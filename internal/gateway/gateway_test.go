@@ -60,7 +60,7 @@ func testNodes(ids ...cluster.NodeID) (nodes []*cluster.Node) {
 	for _, id := range ids {
 		nodes = append(nodes, &cluster.Node{
 			ID: id, Name: string(id), Condition: cluster.Alive, State: cluster.Active,
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.40.4"},
 			Models: []cluster.Model{{Name: "m", Digest: "1"}, {Name: "n", Digest: "2"}},
 			Loaded: []cluster.Loaded{{Name: "m"}},
 		})

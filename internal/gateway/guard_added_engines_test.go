@@ -61,7 +61,7 @@ func nodesWithBoxes() []*cluster.Node {
 	nodes := testNodes("a", "b")
 	for _, n := range nodes {
 		n.OtherEngines = []cluster.EngineState{{
-			Engine: &cluster.Engine{Name: "box", Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
+			Engine: &cluster.Engine{Name: "box", Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.40.4"},
 			Models: []cluster.Model{{Name: "m", Digest: "1", Placed: true}, {Name: "theirs", Digest: "3", Placed: true}},
 		}}
 	}

@@ -84,7 +84,7 @@ func (d *draining) set(change func(*cluster.Node)) {
 	for id := range d.engines {
 		n := &cluster.Node{
 			ID: cluster.NodeID(id), Name: id, Condition: cluster.Alive, State: cluster.Active,
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.33.0"},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady, Version: "0.40.4"},
 		}
 		for _, m := range testModels {
 			n.Models = append(n.Models, cluster.Model{Name: m.Name, Digest: m.Name, Thinks: m.Thinking})

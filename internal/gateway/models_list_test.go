@@ -50,7 +50,7 @@ func TestOllamasListsHaveTheModelsOfOtherEngines(t *testing.T) {
 		}
 	}
 	var version struct{ Version string }
-	if get("GET", "/api/version", "", &version); version.Version != "0.33.0" {
+	if get("GET", "/api/version", "", &version); version.Version != "0.40.0" {
 		t.Errorf("version: %q", version.Version)
 	}
 }

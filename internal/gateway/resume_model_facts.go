@@ -108,7 +108,7 @@ const maxShowBytes = 64 << 20
 // facts returns what package resume must know about a node's engine and model.
 func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
 	facts, err := r.modelFacts(ctx, lease)
-	facts.Version = lease.Engine.Version
+	facts.IsSupported = lease.Engine.OllamaRelease() != "" && !lease.Engine.IsOutdated()
 	return facts, err
 }
 

@@ -127,7 +127,7 @@ func (l layout) newTestClusterOn(t *testing.T, transport *http.Transport, serve 
 		}
 		state := cluster.EngineState{
 			Engine: &cluster.Engine{
-				Name: id.Name, Kind: kind, Abilities: abilitytest.Of(kind), Condition: cluster.EngineReady, Version: "0.33.0",
+				Name: id.Name, Kind: kind, Abilities: abilitytest.Of(kind), Condition: cluster.EngineReady, Version: "0.40.4",
 				Routes: []string{"/v1/chat/completions", "/v1/completions", "/v1/responses", "/v1/messages"},
 			},
 		}
@@ -546,7 +546,7 @@ func TestARepeatingModelsEndIsPassedOn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newSimulatedCluster(t, 2, nil, nil)
 		_, text := h.ask(t, "/api/generate", bodyFor("/api/generate", "m", "REPEAT it", ""))
-		if n := strings.Count(text, "\n"); n < maxRepeats || n > maxRepeats+2 {
+		if n := strings.Count(text, "\n"); n < maxRepeats || n > maxRepeats+2 || !strings.Contains(text, string(errRepeats)) {
 			t.Errorf("%d records: %s", n, text)
 		}
 		if s := h.engines[1].Stats(); s.Requests != 0 {

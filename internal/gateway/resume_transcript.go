@@ -22,12 +22,9 @@ type transcript struct {
 	repeats   int    // how many times in a row lastToken has come
 }
 
-// Ollama aborts a model that generates the same token again and again. By comparing transcript.repeats with these limits, the gateway
-// tells such an end from a crash.
-const (
-	maxRepeats          = 30  // Ollama 0.33 then ends the stream without an error
-	maxRepeatsWithError = 100 // Ollama 0.40 then ends it with an error
-)
+// Ollama aborts a model that generates the same token more than maxRepeats times in a row. By comparing transcript.repeats with this
+// limit, the gateway tells such an end from a crash.
+const maxRepeats = 100
 
 // toolCalls says which tool calls a response has.
 type toolCalls struct {

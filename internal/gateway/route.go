@@ -42,7 +42,7 @@ var (
 	post    = []string{http.MethodPost}
 )
 
-// routes returns the routes of Ollama 0.33, those of 0.40 that use a model or the account, three other names of such routes under
+// routes returns Ollama's basic routes, its others that use a model or the account, three other names of such routes under
 // /api/v1, and the routes of other engines that name a model.
 func routes() []*route {
 	all := append(extraRoutes(), []*route{

@@ -227,13 +227,9 @@ func (s *stream) brokeOff() *failure {
 		return &failure{kind: failover.Ended, err: ctxErr}
 	case a.err != io.EOF:
 		return s.broken(a.err)
-	case s.repeats >= maxRepeatsWithError && a.hidesError(errNoFinalChunk):
-		// A newer Ollama aborts a model that repeats one token, but hides that error on /v1.
+	case s.repeats >= maxRepeats && a.hidesError(errNoFinalChunk):
+		// Ollama aborts a model that repeats one token, but hides that error on /v1.
 		return s.broken(errRepeats)
-	case s.repeats >= maxRepeats:
-		// An older Ollama ends such a stream without an error or a last record.
-		s.finish()
-		return nil
 	}
 	return s.broken(errNoFinalChunk)
 }
@@ -247,7 +243,7 @@ func (s *stream) breakAt(e dialect.Event) *failure {
 	switch {
 	case e.Garbage:
 		return s.broken(garbageError("the engine sent an invalid stream chunk"))
-	case s.repeats >= maxRepeatsWithError || s.current.endsByModel(e.Message):
+	case s.repeats >= maxRepeats || s.current.endsByModel(e.Message):
 		// The model's output is the cause. If the error has no text, it is Ollama's abort of a model that repeats one token.
 		return s.broken(cmp.Or(modelError(e.Message), errRepeats))
 	case s.tracker.Finished():

@@ -51,8 +51,8 @@ func TestAWholeResponseThatBreaksWhileItRepeatsItselfIsAnError(t *testing.T) {
 		status             int
 		want               string
 	}{
-		{"says why", "/api/generate", strings.Repeat(`{"model":"m","response":"ha","done":false}`+"\n", maxRepeats) + `{"error":"out of memory"}` + "\n", http.StatusBadGateway, "out of memory"},
-		{"does not say why", "/v1/chat/completions", strings.Repeat(chunk, maxRepeats) + died, http.StatusInternalServerError, string(errRepeats)},
+		{"says why", "/api/generate", strings.Repeat(`{"model":"m","response":"ha","done":false}`+"\n", maxRepeats/2) + `{"error":"out of memory"}` + "\n", http.StatusBadGateway, "out of memory"},
+		{"does not say why", "/v1/chat/completions", strings.Repeat(chunk, maxRepeats/2) + died, http.StatusInternalServerError, string(errRepeats)},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -67,7 +67,7 @@ func TestAWholeResponseThatBreaksWhileItRepeatsItselfIsAnError(t *testing.T) {
 
 func TestWhatAnOllamaSaysOfAModelThatRepeatsItselfIsTheResponsesEnd(t *testing.T) {
 	const aborted = "prediction aborted, token repeat limit reached"
-	said := strings.Repeat(`{"model":"m","response":"\n","done":false}`+"\n"+`{"model":"m","response":" ","done":false}`+"\n", maxRepeatsWithError/2) + `{"error":"` + aborted + `"}` + "\n"
+	said := strings.Repeat(`{"model":"m","response":"\n","done":false}`+"\n"+`{"model":"m","response":" ","done":false}`+"\n", maxRepeats/2) + `{"error":"` + aborted + `"}` + "\n"
 	for body, status := range map[string]int{wholeRequest: http.StatusInternalServerError, strings.Replace(wholeRequest, "false", "true", 1): http.StatusOK} {
 		synctest.Test(t, func(t *testing.T) {
 			w := do(streaming(t, "/api/generate", text(said), text(`{"model":"m","response":"another node","done":true}`+"\n")), "POST", "/api/generate", body)

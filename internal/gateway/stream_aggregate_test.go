@@ -2,7 +2,7 @@ package gateway
 
 import (
 	"fmt"
-	"regexp"
+	"net/http"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -159,18 +159,14 @@ func TestWhatCannotBeAggregatedIsAskedForAsItCame(t *testing.T) {
 	}
 }
 
-// TestARepeatingModelsWholeResponseIsWhatItsEngineSays: the engine ends it without saying why.
+// TestARepeatingModelsWholeResponseIsWhatItsEngineSays: the engine aborts it with an error.
 func TestARepeatingModelsWholeResponseIsWhatItsEngineSays(t *testing.T) {
 	h := newTestCluster(t, 3, nil, nil)
 	for _, path := range generating {
-		body := bodyFor(path, "m", "REPEAT it", `"stream":false`)
-		direct := directly(t, h, path, body)
+		body := strings.Replace(bodyFor(path, "m", "REPEAT it", `"stream":false`), `"max_tokens":40`, `"max_tokens":400`, 1)
 		status, text := h.ask(t, path, body)
-		if path == "/v1/messages" { // the stream began with a guess
-			text = regexp.MustCompile(`"input_tokens":\d+`).ReplaceAllString(text, `"input_tokens":0`)
-		}
-		if diff := cmp.Diff(wholeBody(t, direct), wholeBody(t, text)); status != 200 || diff != "" {
-			t.Errorf("%s: %d (-engine +folded): %s", path, status, diff)
+		if status != http.StatusInternalServerError || !strings.Contains(text, string(errRepeats)) {
+			t.Errorf("%s: got %d %s, want 500 with %q", path, status, text, errRepeats)
 		}
 	}
 }

@@ -415,7 +415,7 @@ func TestAFailedResponseInOneBodyIsRetriedOrReportedAsFailed(t *testing.T) {
 
 func TestAModelsFailureReachesTheClientAsTheEngineWroteItAndIsListed(t *testing.T) {
 	const repeats = "prediction aborted, token repeat limit reached"
-	s := script{text: slices.Repeat([]string{"ha"}, maxRepeatsWithError), finish: "stop"}
+	s := script{text: slices.Repeat([]string{"ha"}, maxRepeats), finish: "stop"}
 	for _, w := range allWays(s) {
 		if w.kind != cluster.Ollama {
 			continue

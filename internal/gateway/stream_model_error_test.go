@@ -227,7 +227,7 @@ func TestEndlessRepetitionIsAnErrorWithoutAStreamAsInOllama(t *testing.T) {
 	for _, end := range []string{muteChunk, ""} {
 		synctest.Test(t, func(t *testing.T) {
 			b := newErrorBench(t, cluster.Ollama, func(int, bool) *http.Response {
-				return streamOf(dialect.ChatCompletions, strings.Repeat(chunk, maxRepeatsWithError)+end)
+				return streamOf(dialect.ChatCompletions, strings.Repeat(chunk, maxRepeats)+end)
 			})
 			status, body := b.ask(t, dialect.ChatCompletions, false, 1)
 			b.blamesNobody(t, body)

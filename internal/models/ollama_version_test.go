@@ -1,6 +1,7 @@
 package models
 
 import (
+	"errors"
 	"strings"
 	"testing"
 	"time"
@@ -21,6 +22,17 @@ func ollamaByName(n *member) {
 	if n.id == "old" {
 		n.ollama = "0.33.0"
 	}
+}
+
+func TestAnOutdatedOllamaGetsNoScoringCopy(t *testing.T) {
+	simulate(t, func(t *testing.T) {
+		for _, n := range newGroup(t, "new", "old").start(ollamaByName) {
+			_, err := n.ScoringCopies().Of(t.Context(), cluster.Model{Name: "ranker:latest"})
+			if isRefused := errors.Is(err, errOutdatedForScoring); isRefused != (n.id == "old") {
+				t.Errorf("%s: got %v, want a refusal for its version only on old", n.id, err)
+			}
+		}
+	})
 }
 
 func TestAnUpdateKeepsTheOldVersionOnAnOllamaThatIsTooOld(t *testing.T) {

@@ -3,9 +3,7 @@ package models
 import (
 	"fmt"
 	"net/netip"
-	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -15,31 +13,6 @@ import (
 // Ollama receives models by pulling them from the node's internal registry. If it cannot, this file turns the failed attempts into a
 // cause and a remedy for the operator. An entrance is an address at which the registry listens. An attempt without a host is an entrance
 // that could not be opened.
-
-// firstMinorWithPorts is the first Ollama 0.x that can store a model from a host with a port on Windows.
-const firstMinorWithPorts = 40
-
-// windowsAgent matches the User-Agent of an Ollama 0.x for Windows, such as "ollama/0.33.0 (amd64 windows) Go/go1.26.0".
-var windowsAgent = regexp.MustCompile(`^ollama/0\.([1-9]\d?)\.\S* \(\w+ windows\)`)
-
-// needsPort80 returns an obstacle if the engine reached the registry, but cannot store a model name that contains its
-// host. Ollama names a folder after the host, and Windows allows no colon in it. Ollama 0.40 escapes the colon as %3A;
-// earlier versions can only use a host without a port.
-func needsPort80(a attempt) *cluster.Obstacle {
-	match := windowsAgent.FindStringSubmatch(a.Agent)
-	if match == nil || !strings.Contains(a.host, ":") {
-		return nil
-	}
-	if minor, _ := strconv.Atoi(match[1]); minor >= firstMinorWithPorts {
-		return nil
-	}
-
-	return &cluster.Obstacle{
-		Cause:  cluster.CauseNeedsPort80,
-		Why:    "Ollama for Windows before 0.40 can reach OllamaMax only on port 80, which is in use or not set in models.registry_listen",
-		Remedy: "update Ollama, or free port 80 and restart OllamaMax",
-	}
-}
 
 // obstacleOf explains why the engine reached no entrance. It returns nil unless all attempts have clearly failed.
 func obstacleOf(network registry.Surroundings, configured netip.AddrPort, tried []attempt) *cluster.Obstacle {

@@ -8,7 +8,6 @@ import (
 	"net"
 	"net/netip"
 	"os"
-	"runtime"
 	"slices"
 	"strconv"
 	"strings"
@@ -74,12 +73,12 @@ type attempt struct {
 	host          string
 	entrance      registry.Entrance
 	closeEntrance func()
-	registry.Probe
-	failure string // the engine's error if it could not connect; "" if it arrived, or the result is unknown
+	arrived       bool   // the engine's request has reached the registry
+	failure       string // the engine's error if it could not connect; "" if it arrived, or the result is unknown
 }
 
 // listenRegistry opens the registry on loopback: at the configured address, else at the one saved in file, else at a free one, which it
-// saves. On Windows it prefers port 80, because older Ollamas cannot store a model name with a port there.
+// saves.
 func listenRegistry(n netx.Network, configured netip.AddrPort, file string) (*registry.Listener, error) {
 	if configured.Addr().IsLoopback() {
 		l, err := registry.Listen(n, configured)
@@ -92,7 +91,11 @@ func listenRegistry(n netx.Network, configured netip.AddrPort, file string) (*re
 	// If the file cannot be read, any port will do.
 	data, _ := atomicfile.Read(file)
 	saved, _ := netip.ParseAddrPort(string(data))
-	l, err := registry.Listen(n, loopbackAddrs(runtime.GOOS, saved)...)
+	addrs := []netip.AddrPort{netip.MustParseAddrPort("127.0.0.1:0")}
+	if saved.Addr().IsLoopback() {
+		addrs = slices.Insert(addrs, 0, saved)
+	}
+	l, err := registry.Listen(n, addrs...)
 	if err != nil {
 		return nil, fmt.Errorf("listen for this node's engine: %w", err)
 	}
@@ -104,18 +107,6 @@ func listenRegistry(n netx.Network, configured netip.AddrPort, file string) (*re
 		return nil, errors.Join(fmt.Errorf("save the registry's address: %w", err), l.Close())
 	}
 	return l, nil
-}
-
-// loopbackAddrs returns where the registry may listen, the best address first.
-func loopbackAddrs(system string, saved netip.AddrPort) (addrs []netip.AddrPort) {
-	if system == "windows" {
-		addrs = registry.AtPort80()
-	}
-	savedPortSuits := system != "windows" || saved.Port() == defaultHTTPPort
-	if saved.Addr().IsLoopback() && savedPortSuits {
-		addrs = append([]netip.AddrPort{saved}, addrs...)
-	}
-	return append(addrs, netip.MustParseAddrPort("127.0.0.1:0"))
 }
 
 // hostAt returns a host as it is written in a model's name, which omits the default port 80.
@@ -241,8 +232,7 @@ func (f *routeFinder) monitor(ctx context.Context, isReady func() bool) {
 func (f *routeFinder) loopbackMayFail() bool {
 	addr, _ := netip.ParseAddr(f.engineHost)
 	elsewhere := !addr.IsLoopback() && f.engineHost != "localhost"
-	lacksPort80 := runtime.GOOS == "windows" && f.listener.Loopback().Port() != defaultHTTPPort
-	if f.current().isolated || elsewhere || lacksPort80 {
+	if f.current().isolated || elsewhere {
 		return true
 	}
 	return registry.HasContainers(f.network)
@@ -251,9 +241,9 @@ func (f *routeFinder) loopbackMayFail() bool {
 // search tries loopback, then the last route that worked, and then all entrances. If the engine gives no clear result, nothing changes.
 func (f *routeFinder) search(ctx context.Context) {
 	loopback := f.try(ctx, attempt{host: f.loopbackHost()})
-	if loopback.Arrived {
+	if loopback.arrived {
 		f.closeEntrance()
-		f.setResult(searchResult{host: loopback.host, local: true, obstacle: needsPort80(loopback)})
+		f.setResult(searchResult{host: loopback.host, local: true})
 		return
 	}
 
@@ -280,11 +270,10 @@ func (f *routeFinder) search(ctx context.Context) {
 
 	found := searchResult{isolated: true, local: surroundings.Local}
 	var best attempt
-	if i := slices.IndexFunc(tried, func(a attempt) bool { return a.Arrived }); i >= 0 {
+	if i := slices.IndexFunc(tried, func(a attempt) bool { return a.arrived }); i >= 0 {
 		best = tried[i]
 		found.host = best.host
 		found.closeEntrance = best.closeEntrance
-		found.obstacle = needsPort80(best)
 	} else {
 		found.obstacle = obstacleOf(surroundings, f.configured, tried)
 	}
@@ -331,7 +320,7 @@ func (f *routeFinder) tryAll(ctx context.Context, entrances []registry.Entrance)
 		}
 		tries.Go(func() {
 			all[i] = f.try(ctx, a)
-			if all[i].Arrived {
+			if all[i].arrived {
 				cancel()
 			}
 		})
@@ -346,14 +335,14 @@ func (f *routeFinder) try(ctx context.Context, a attempt) attempt {
 	defer cancel()
 
 	var err error
-	a.Probe = f.registry.Probe(a.host, func(name manifest.Name) { err = f.pull(ctx, name) })
+	a.arrived = f.registry.Probe(a.host, func(name manifest.Name) { err = f.pull(ctx, name) })
 
 	// Only the error of a pull that the engine has really begun shows that it could not connect.
 	engineErr, isEngineErr := errors.AsType[*install.EngineError](err)
-	if !a.Arrived && isEngineErr && engineErr.Began() {
+	if !a.arrived && isEngineErr && engineErr.Began() {
 		a.failure = engineErr.Text
 	}
-	f.log.Debug("the engine tried to reach this node", "host", a.host, "arrived", a.Arrived, "err", err)
+	f.log.Debug("the engine tried to reach this node", "host", a.host, "arrived", a.arrived, "err", err)
 	return a
 }
 

@@ -30,7 +30,7 @@ const (
 )
 
 // pretendWay returns a way whose engine sends nothing: meets says what happens to a probe of a host.
-func pretendWay(t *testing.T, listener *registry.Listener, agent string, meets func(host string) string, names ...string) *routeFinder {
+func pretendWay(t *testing.T, listener *registry.Listener, meets func(host string) string, names ...string) *routeFinder {
 	w := &routeFinder{
 		network: netx.System{},
 		log:     slog.New(slog.DiscardHandler), engineHost: "127.0.0.1", listener: listener, changed: func() {}, searching: make(chan struct{}, 1),
@@ -52,7 +52,6 @@ func pretendWay(t *testing.T, listener *registry.Listener, agent string, meets f
 			return ctx.Err()
 		case arrives:
 			req := httptest.NewRequest(http.MethodGet, fmt.Sprintf("/v2/%s/%s/manifests/omx", name.Namespace, name.Model), nil)
-			req.Header.Set("User-Agent", agent)
 			w.registry.ServeHTTP(httptest.NewRecorder(), req)
 		}
 		return &install.EngineError{Route: "/api/pull", Status: http.StatusOK, Text: strings.ReplaceAll(text, "HOST", name.Host)}
@@ -70,23 +69,20 @@ func loopbackListener(t *testing.T) *registry.Listener {
 }
 
 func TestTheWayIsFoundByTrying(t *testing.T) {
-	const linux, oldWindows, windows = "ollama/0.33.0 (amd64 linux) Go/go1.26", "ollama/0.33.0 (amd64 windows)", "ollama/0.40.4 (amd64 windows)"
 	for what, c := range map[string]struct {
-		agent, loopback, a, b string
-		host                  string
-		cause                 cluster.Cause
-		line                  string
+		loopback, a, b string
+		host           string
+		cause          cluster.Cause
+		line           string
 	}{
-		"beside the node":            {agent: linux, loopback: arrives, host: "127.0.0.1"},
-		"one way of two":             {agent: linux, loopback: refused, a: hangs, b: arrives, host: "b"},
+		"beside the node":            {loopback: arrives, host: "127.0.0.1"},
+		"one way of two":             {loopback: refused, a: hangs, b: arrives, host: "b"},
 		"no way":                     {loopback: refused, a: refused, b: refused, cause: cluster.CauseNoEntrance, line: "listen: 192.168.1.5:11437"},
 		"a proxy":                    {loopback: refused, a: proxied, b: proxied, cause: cluster.CauseEngineProxy, line: "NO_PROXY=a,b"},
-		"Windows without port 80":    {agent: oldWindows, loopback: arrives, cause: cluster.CauseNeedsPort80, line: "update Ollama"},
-		"a newer one needs no 80":    {agent: windows, loopback: arrives, host: "127.0.0.1"},
 		"another fault of an engine": {loopback: "no space left on device", a: arrives, host: "127.0.0.1"},
 	} {
 		meets := map[string]string{"127.0.0.1": c.loopback, "a": c.a, "b": c.b}
-		w := pretendWay(t, loopbackListener(t), c.agent, func(host string) string { return meets[host] }, "a", "b")
+		w := pretendWay(t, loopbackListener(t), func(host string) string { return meets[host] }, "a", "b")
 		var last string
 		err := w.use(t.Context(), func(host string) error {
 			last, _, _ = strings.Cut(host, ":")
@@ -103,7 +99,7 @@ func TestTheWayIsFoundByTrying(t *testing.T) {
 }
 
 func TestAWayThatWorksIsNotProbed(t *testing.T) {
-	w := pretendWay(t, loopbackListener(t), "", func(host string) string { t.Errorf("%s was probed", host); return arrives })
+	w := pretendWay(t, loopbackListener(t), func(host string) string { t.Errorf("%s was probed", host); return arrives })
 	if err := w.use(t.Context(), func(string) error { return nil }); err != nil {
 		t.Error(err)
 	}
@@ -113,7 +109,7 @@ func TestASlowEngineKeepsItsWay(t *testing.T) {
 	listener := loopbackListener(t)
 	synctest.Test(t, func(t *testing.T) {
 		for _, loopback := range []string{hangs, refused} {
-			w := pretendWay(t, listener, "", func(host string) string { return map[string]string{"127.0.0.1": loopback, "a": hangs}[host] })
+			w := pretendWay(t, listener, func(host string) string { return map[string]string{"127.0.0.1": loopback, "a": hangs}[host] })
 			w.found.Store(&searchResult{host: "a:1", isolated: true, closeEntrance: func() { t.Error("the entrance was closed") }})
 			if err := w.check(t.Context()); err != nil || w.host() != "a:1" {
 				t.Errorf("%v; the way is %s", err, w.host())
@@ -127,7 +123,7 @@ func TestABlockedWayIsTriedAgainSeldomAndWhenTheEngineIsBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var probes atomic.Int32
 		var down, mended atomic.Bool
-		w := pretendWay(t, listener, "", func(string) string {
+		w := pretendWay(t, listener, func(string) string {
 			probes.Add(1)
 			return map[bool]string{false: refused, true: arrives}[mended.Load()]
 		})
@@ -160,12 +156,5 @@ func TestAFirewallsRemedyNamesTheBridgeAndThePort(t *testing.T) {
 	}
 	if o := obstacleOf(registry.Surroundings{Local: true}, netip.AddrPort{}, append(tried, attempt{host: "silent:1"})); o != nil {
 		t.Errorf("an attempt without an answer counts as failed: %v", o)
-	}
-}
-
-func TestWindowsPrefersPort80AndTakesAnyOther(t *testing.T) {
-	addrs := loopbackAddrs("windows", netip.MustParseAddrPort("127.0.0.1:50000"))
-	if addrs[0].Port() != 80 || addrs[len(addrs)-1].Port() != 0 {
-		t.Errorf("it tries %v", addrs)
 	}
 }

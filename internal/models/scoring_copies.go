@@ -27,6 +27,9 @@ import (
 // scoringDir is the folder in spoolDir with the records of the scoring copies.
 const scoringDir = "scoring"
 
+const errOutdatedForScoring = rerank.Unavailable(
+	"this node's Ollama is too old to run its scoring copy: update Ollama to " + cluster.OldestOllama + " or later")
+
 // ScoringCopies are the scoring copies of the rerankers in this node's Ollama.
 type ScoringCopies struct {
 	*scoring.Copies
@@ -41,6 +44,11 @@ func (m *Models) ScoringCopies() ScoringCopies { return ScoringCopies{m.scoring,
 func (s ScoringCopies) Of(ctx context.Context, held cluster.Model) (rerank.Runnable, error) {
 	if !s.m.config.Load().ScoringCopies {
 		return rerank.Runnable{}, rerank.Unavailable("it needs a scoring copy, and models.scoring_copies is false on this node")
+	}
+
+	// An outdated Ollama could neither run the copy nor delete it.
+	if self := s.m.deps.View().Node(s.m.deps.Self); self != nil && self.Engine.IsOutdated() {
+		return rerank.Runnable{}, errOutdatedForScoring
 	}
 
 	weights, err := s.m.onlyWeights(ctx, held)

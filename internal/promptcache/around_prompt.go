@@ -102,7 +102,7 @@ func (b *responseBody) secondsPerToken() float64 {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 
-	// An older Ollama does not report the cached tokens, without which the speed is unknown.
+	// The speed is unknown unless Ollama has reported the cached tokens too.
 	found := prefillFigures.FindSubmatch(b.tail)
 	if found == nil || found[2] == nil {
 		return 0

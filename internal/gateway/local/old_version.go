@@ -14,7 +14,7 @@ import (
 //
 // An unload names only the model, and Ollama applies it to the old version only while the new one is not loaded.
 
-// maxRetirementUnloads bounds the unloads for one old version, because an Ollama before 0.40 never finds it by its name.
+// maxRetirementUnloads bounds the unloads for one old version, so that an unload without effect is not repeated for ever.
 const maxRetirementUnloads = 4
 
 // retirement is how far the node is with unloading an old version.

@@ -61,8 +61,8 @@ func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 	switch {
 	case !listed:
 		return "stays loaded until its keep-alive ends, because Ollama cannot unload a model that was deleted"
-	case e.runnerOf(keyIn(t, l)).ignoresUnload:
-		return "stays loaded until its keep-alive ends, because this Ollama cannot unload a version that was replaced; Ollama 0.40 can"
+	case isReplaced(t, l) && t.Engine.IsOutdated():
+		return "stays loaded until its keep-alive ends, because this Ollama is too old to unload a version that was replaced"
 	case isReplaced(t, l) && currentIsLoaded:
 		// An unload by name would hit the new version.
 		return "stays loaded in its old version until the new one is unloaded"
@@ -105,23 +105,8 @@ func (e *Engines) release(ctx context.Context, key string) (whyKept string) {
 		return "cannot be unloaded: the node's log has the engine's error"
 	}
 
-	if isReplaced(e.main(), l) && e.hasIgnoredUnload(ctx, key, l) {
-		return e.whyKept(e.main(), l)
-	}
 	e.deps.Log.Info("unloaded a model, because the node is reserved by its owner", "model", l.Name)
 	return ""
-}
-
-// hasIgnoredUnload finds out whether an unload has missed a replaced version, and remembers that. Ollama 0.33 finds a runner only by
-// the weights that a name has now, and reports success anyway. An unload that finds the runner moves its expiry at once.
-func (e *Engines) hasIgnoredUnload(ctx context.Context, key string, before cluster.Loaded) bool {
-	after, _ := e.recheck(ctx, key)
-	ignored := after.ExpiresAt.Equal(before.ExpiresAt)
-
-	e.mu.Lock()
-	defer e.mu.Unlock()
-	e.runnerOf(key).ignoresUnload = ignored
-	return ignored
 }
 
 // recheck reads /api/ps again, and returns a runner's entry and the reason to keep it. l is zero if it is no longer loaded.

@@ -58,7 +58,7 @@ func (v *visit) suspectsWindow(plan window.Plan, status int, text string) bool {
 // lengthsIn returns the tokens of the prompt and of the window in an engine's refusal, or zeros.
 func lengthsIn(status int, text string) (promptTokens, windowTokens int) {
 	message := dialect.ErrorMessage(status, []byte(text))
-	// An older Ollama passes llama.cpp's whole response on as its message.
+	// Before 0.40.4, Ollama passes llama.cpp's whole response on as its message.
 	if strings.HasPrefix(message, "{") {
 		message = dialect.ErrorMessage(status, []byte(message))
 	}

@@ -24,9 +24,7 @@ type runner struct {
 	stoppedAt            time.Time              // when a request last unloaded it
 	defaults             map[int]*defaultWindow // by the num_ctx of the Modelfile
 	directReloads        directReloads
-	// ignoresUnload says that the runner's version was replaced, and that the engine does not find it by its name.
-	ignoresUnload bool
-	retirement    retirement
+	retirement           retirement
 
 	prompts    checkpoint.Tracker
 	prefixDone chan struct{} // closed when the last prefix's prompt is on its way; nil before the first

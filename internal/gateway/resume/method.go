@@ -23,7 +23,6 @@
 package resume
 
 import (
-	"fmt"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -77,7 +76,8 @@ type Facts struct {
 	BOS        string // the first token of a prompt, if both renderer and tokenizer add it
 	NumPredict int    // the model's own limit of tokens; 0 for none
 
-	Version string // the engine's, which ReadShow does not know
+	// IsSupported says that the engine is known to be cluster.OldestOllama or later. ReadShow does not know that.
+	IsSupported bool
 }
 
 // isOllama reports whether the engine is an Ollama, so that Ollama's own code reads the request.
@@ -187,14 +187,10 @@ func (r *request) decideInThinking(resp Response, facts Facts) Method {
 	return method
 }
 
-// delaysGrammar reports whether Ollama starts the grammar of /api/generate only where the thinking ends. Version 0.40 does,
+// delaysGrammar reports whether Ollama starts the grammar of /api/generate only where the thinking ends. A supported version does,
 // if its own parser or a Go template tells it where that is.
 func (facts Facts) delaysGrammar() bool {
-	// An unknown version leaves both numbers at 0, and so counts as an old one.
-	var major, minor int
-	_, _ = fmt.Sscanf(facts.Version, "%d.%d", &major, &minor)
-	isRecent := major > 0 || minor >= 40
-	return isRecent && (facts.Parser != "" || !facts.Jinja)
+	return facts.IsSupported && (facts.Parser != "" || !facts.Jinja)
 }
 
 // continuesFormat reports whether an engine may go on in the middle of the request's JSON. An Ollama does so without the grammar, a

@@ -91,11 +91,10 @@ func TestThinkingBeforeADocumentGoesOnOnlyIfTheGrammarWaitsForItsEnd(t *testing.
 		facts Facts
 		want  Method
 	}{
-		"a parser":              {Facts{Version: "0.40.4", Parser: "qwen3.5", Jinja: true}, Probe},
-		"a Go template":         {Facts{Version: "1.0.0-rc1"}, Probe},
-		"only a Jinja template": {Facts{Version: "0.40.4", Jinja: true}, Replay},
-		"an old Ollama":         {Facts{Version: "0.33.0", Parser: "qwen3.5"}, Replay},
-		"an unknown version":    {Facts{Parser: "qwen3.5"}, Replay},
+		"a parser":              {Facts{IsSupported: true, Parser: "qwen3.5", Jinja: true}, Probe},
+		"a Go template":         {Facts{IsSupported: true}, Probe},
+		"only a Jinja template": {Facts{IsSupported: true, Jinja: true}, Replay},
+		"an old or unknown one": {Facts{Parser: "qwen3.5"}, Replay},
 	} {
 		a := Response{Path: "/api/chat", Body: []byte(`{"model":"m","format":"json",` + hello + `}`), Thinking: "Let me", Background: true}
 		tc.facts.Continues = cluster.ByRendering

@@ -20,7 +20,7 @@ func ReadShow(response []byte) (facts Facts, verbose bool, err error) {
 		return Facts{}, false, errors.New("read model details: not a valid /api/show response")
 	}
 
-	// Ollama 0.33 leaves the fields for the renderer and the parser empty, but names both in the Modelfile.
+	// Ollama leaves the fields for the renderer and the parser empty, but names both in the Modelfile.
 	commands := commandsOf(show.Get("modelfile").Str)
 	facts = Facts{
 		Continues: cluster.ByRendering,

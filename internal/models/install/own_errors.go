@@ -23,8 +23,8 @@ var (
 
 	// wrongRedirect matches if a registry does not respond to a blob's URL with the redirect that Ollama insists on.
 	wrongRedirect = regexp.MustCompile(`no Location header|unexpected status code [23]`)
-	// unsuitedMirror matches if a mirror redirects into the LAN, ignores ranges, or has a port, which older Ollamas cannot store on Windows.
-	unsuitedMirror = regexp.MustCompile(`blocked redirect|redirect target not allowed|digest mismatch|^mkdir `)
+	// unsuitedMirror matches if a mirror redirects into the LAN, or ignores ranges.
+	unsuitedMirror = regexp.MustCompile(`blocked redirect|redirect target not allowed|digest mismatch`)
 
 	// fullDisk matches the messages of Linux, macOS and Windows.
 	fullDisk = regexp.MustCompile(`no space left on device|dis[ck] quota exceeded|not enough space on the disk|The disk is full`)

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"math/rand/v2"
 	"net"
 	"net/netip"
 	"slices"
@@ -49,16 +48,6 @@ func Listen(n netx.Network, addrs ...netip.AddrPort) (l *Listener, err error) {
 		}, nil
 	}
 	return nil, err
-}
-
-// AtPort80 returns some random loopback addresses with port 80. They are random because each node of a machine needs its own.
-func AtPort80() (addrs []netip.AddrPort) {
-	const candidates = 16
-	for range candidates {
-		ip := netip.AddrFrom4([4]byte{127, 1 + rand.N[byte](254), rand.N[byte](255), 1 + rand.N[byte](254)})
-		addrs = append(addrs, netip.AddrPortFrom(ip, 80))
-	}
-	return addrs
 }
 
 // Open listens at an entrance until closeEntrance is called. It returns the address, with the port that it got.

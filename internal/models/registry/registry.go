@@ -82,7 +82,7 @@ type Registry struct {
 	mu        sync.Mutex
 	followers map[string]map[*context.CancelCauseFunc]struct{} // by repository; see Follow
 	receipts  map[string]*Receipt                              // by repository
-	probes    map[string]*Probe                                // by namespace
+	probes    map[string]bool                                  // whether each has arrived, by namespace
 }
 
 // New returns a Registry. Call Serve to start it.
@@ -93,7 +93,7 @@ func New(cfg Config, deps Deps) *Registry {
 		running:   make(chan struct{}, cfg.MaxRequests),
 		followers: map[string]map[*context.CancelCauseFunc]struct{}{},
 		receipts:  map[string]*Receipt{},
-		probes:    map[string]*Probe{},
+		probes:    map[string]bool{},
 	}
 
 	mux := http.NewServeMux()

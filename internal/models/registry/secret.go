@@ -22,31 +22,25 @@ func (r *Registry) authorize(req *http.Request) bool {
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if probe := r.probes[namespace]; probe != nil {
-		*probe = Probe{Arrived: true, Agent: req.UserAgent()}
+	if _, isProbe := r.probes[namespace]; isProbe {
+		r.probes[namespace] = true
 	}
 	return false
 }
 
-// Probe reports whether an engine has reached the registry.
-type Probe struct {
-	Arrived bool
-	Agent   string // the request's User-Agent
-}
-
 // Probe finds out whether the engine reaches the registry at host. It calls pull, which must make the engine pull the name. No model has
 // that name, so the pull changes nothing. The name does not have the registry's secret, because host may lead to a stranger.
-func (r *Registry) Probe(host string, pull func(manifest.Name)) Probe {
+func (r *Registry) Probe(host string, pull func(manifest.Name)) (arrived bool) {
 	name := manifest.Incoming(host, manifest.DigestOf(nil)).WithSecret(manifest.NewSecret())
-	probe := &Probe{}
 	r.mu.Lock()
-	r.probes[name.Namespace] = probe
+	r.probes[name.Namespace] = false
 	r.mu.Unlock()
 
 	pull(name)
 
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	arrived = r.probes[name.Namespace]
 	delete(r.probes, name.Namespace)
-	return *probe
+	return arrived
 }

@@ -41,15 +41,15 @@ func TestOnlyRequestsWithTheSecretAreServed(t *testing.T) {
 			t.Errorf("%s: %d %s", what, w.Code, w.Body)
 		}
 	}
-	probe := r.Probe(host, func(name manifest.Name) {
+	arrived := r.Probe(host, func(name manifest.Name) {
 		if w := serve(r, at(name.Namespace), ""); w.Code != 403 || strings.Contains(name.String(), secret) || !name.IsTemporary() {
 			t.Errorf("the probe %s gets %d", name, w.Code)
 		}
 	})
-	if !probe.Arrived {
+	if !arrived {
 		t.Error("the probe was not noticed")
 	}
-	if r.Probe(host, func(manifest.Name) { serve(r, at("omx"), "") }).Arrived {
+	if r.Probe(host, func(manifest.Name) { serve(r, at("omx"), "") }) {
 		t.Error("another request counts as the probe")
 	}
 }

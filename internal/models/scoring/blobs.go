@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net/http"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -25,9 +24,6 @@ func (c *Copies) makeAnew(ctx context.Context, model string, original manifest.B
 		if err := c.remove(ctx, original.Digest, remains); err != nil {
 			return nil, err
 		}
-	}
-	if err := c.checkEngine(ctx); err != nil {
-		return nil, err
 	}
 
 	source, err := c.host.Open(ctx, original)
@@ -60,24 +56,6 @@ func (c *Copies) makeAnew(ctx context.Context, model string, original manifest.B
 		return nil, errors.Join(err, c.remove(ctx, original.Digest, r))
 	}
 	return r, nil
-}
-
-// errOldEngine is the error for an Ollama that cannot run a manifest by its digest.
-const errOldEngine = rerank.Unavailable("this node's Ollama is too old to run its scoring copy: update Ollama to 0.40 or later")
-
-// checkEngine finds out whether the engine takes a digest for a model's name, before the weights are uploaded in vain. It has the engine
-// delete an empty manifest by its digest. An older Ollama keeps those few bytes until its next start.
-func (c *Copies) checkEngine(ctx context.Context) error {
-	const empty = `{"schemaVersion":2,"layers":[]}`
-	if err := c.uploadText(ctx, empty); err != nil {
-		return err
-	}
-
-	err := c.engine.Delete(ctx, nameOf(empty))
-	if refusal, found := errors.AsType[*install.EngineError](err); found && refusal.Status < http.StatusInternalServerError {
-		return errOldEngine
-	}
-	return err
 }
 
 // upload sends the manifest last, so that the engine never runs a copy that is incomplete.

@@ -7,29 +7,20 @@ import { isUnavailable, whyUnavailable } from './availability.js';
 
 /**
  * @typedef {{name: string, sees: boolean, thinks: boolean}} Offer
- * @typedef {{name: string, digest: string, capabilities?: string[]}} Listed
+ * @typedef {{name: string, capabilities?: string[]}} Listed
  */
 
 const outagePollMs = 5000;
 
 /** @type {Offer[] | undefined} */
 let offers;
-/** What /api/show has said, by digest. @type {Map<string, string[]>} */
-const shown = new Map();
 let askedFor = '', asking = false, notBefore = 0;
-
-/** An older Ollama does not list what its models can do. A model that nobody describes may be tried. @param {Listed} m */
-async function capabilities(m) {
-  const can = m.capabilities ?? shown.get(m.digest) ?? (await call('POST', '/api/show', { model: m.name }).catch(() => null))?.capabilities;
-  if (can) shown.set(m.digest, can);
-  return can ?? ['completion'];
-}
 
 async function ask() {
   /** @type {Offer[]} */
   const found = [];
   for (const m of (await call('GET', '/api/tags')).models) {
-    const can = await capabilities(m);
+    const can = m.capabilities ?? ['completion']; // a model that nobody describes may be tried
     if (can.includes('completion')) found.push({ name: tag(m.name), sees: can.includes('vision'), thinks: can.includes('thinking') });
   }
   return found;
