@@ -8,8 +8,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-func asOllama040(s *clustertest.Setup) { s.Engine.UnloadsReplaced = true }
-
 func TestStopSaysThatAModelIsStillGenerating(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		tr := newTranscript(t)
@@ -75,7 +73,7 @@ func TestAnUpdateUnloadsTheOldVersionOfAPreloadedModel(t *testing.T) {
 				second := l.publish("m", 2)
 				command(l.t, l.a, "update", 0)
 				l.wantLoaded(second)
-			}, asOllama040, func(s *clustertest.Setup) { s.Config.Models.Preload = row.configured })
+			}, func(s *clustertest.Setup) { s.Config.Models.Preload = row.configured })
 		})
 	}
 
@@ -84,7 +82,7 @@ func TestAnUpdateUnloadsTheOldVersionOfAPreloadedModel(t *testing.T) {
 			second := l.loadBothVersions()
 			command(l.t, l.a, "place m --preload", 0)
 			l.wantLoaded(second)
-		}, asOllama040)
+		})
 	})
 }
 
@@ -93,5 +91,5 @@ func TestStopUnloadsEveryVersionOfAModel(t *testing.T) {
 		l.loadBothVersions()
 		command(l.t, l.a, "stop m", 0)
 		l.wantLoaded()
-	}, asOllama040)
+	})
 }

@@ -231,7 +231,7 @@ func TestAReservedNodeUnloadsAReplacedVersionIfItsOllamaCan(t *testing.T) {
 				if got := l.b.Engine.Stats().Loads; got != loads {
 					l.t.Errorf("b has had %d loads, want %d", got, loads)
 				}
-			}, func(s *clustertest.Setup) { s.Engine.UnloadsReplaced = true })
+			})
 		})
 	}
 }

@@ -101,7 +101,6 @@ func (h *home) setUp(m *machine, s *clustertest.Setup) {
 	s.WrapEngine = m.noticePrompts
 	s.Engine = enginetest.Config{Slots: 2, MaxLoadedModels: 1 + s.Index%2, Folder: filepath.Join(s.Dir, "models"), TokenGap: 100 * time.Millisecond}
 	s.Engine.Now = time.Now
-	s.Engine.UnloadsReplaced = true
 	m.folder = s.Engine.Folder
 	m.ownDigest = h.writeModel(s.Engine.Folder, ownModel(name))
 

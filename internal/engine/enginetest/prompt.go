@@ -99,7 +99,7 @@ func (s *Server) loadOnly(ex *exchange, m Model, req *request) error {
 	reason := "load"
 	if req.KeepAlive != nil && req.KeepAlive.Duration == 0 {
 		reason = "unload"
-		s.memory.unload(m, s.cfg.UnloadsReplaced)
+		s.memory.unload(m)
 	} else {
 		// An Ollama at capacity refuses a request before it loads the model.
 		if s.hasFault(FaultBusy) {
