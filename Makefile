@@ -1,4 +1,4 @@
-# make demo shows a cluster at work. Run make test before a commit, and make test-all before you send a change.
+# make demo shows a cluster at work. Run make test before a commit, and .ci/run before you send a change.
 # make help lists the other targets, and CONTRIBUTING.md says how long they take.
 GO ?= go
 
@@ -58,14 +58,13 @@ include tools/tiers.mk
 # Simulations, measurements and other long runs.
 
 figures: parts                ## the performance measurements; run them on an idle machine
-	OLLAMAMAX_FIGURES=1 $(PARTS) $(GO) test -count=1 -v -timeout 1h -parallel 1 -run \
-	  'Figures|KillingABackup|Losing|ConvertsTheTakeover|ThePage|APhone|$(shell tools/tests-that-call.sh checkFigure e2e)' ./e2e
+	OLLAMAMAX_FIGURES=1 OLLAMAMAX_TIERS=figures $(PARTS) $(GO) test -count=1 -v -timeout 1h -parallel 1 ./e2e
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 5m -run 'KillNine|EightNodes' ./internal/models/exchange/...
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -timeout 20m -run FiguresOfAgents ./internal/schedule
 	OLLAMAMAX_FIGURES=1 $(GO) test -count=1 -v -p 1 -run FindEachOtherBy ./internal/mesh ./internal/node
 
 race-commands: .cache/bin/testreport ## the long tests of the commands under the race detector, which test-race leaves out
-	$(LONG) $(UNDER_RACE) -timeout 80m $(COMMANDS)
+	OLLAMAMAX_TIERS=long $(UNDER_RACE) $(COMMANDS)
 
 # SEED=7 runs one seed and prints its log, and FIRST=1001 begins with another seed.
 SEEDED = $(if $(SEED),-run OneSeed -seed $(SEED),-run ManySeeds -first $(or $(FIRST),1) -seeds $(SEEDS) -logs $(CURDIR)/.cache/$@)
@@ -100,7 +99,7 @@ PARITY_ = -parallel $(if $(GPU),$(shell nproc),8)
 PARITY_requests = $(PARITY_) -run NeverWorse
 PARITY_commands = -parallel 12 -run Commands
 parity: engine                ## SEEDS=100 random days of requests and of commands, through nodes and against a real Ollama alone
-	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
+	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
 	  ./e2e/parity -v $(if $(LOGS),-logs) $(if $(GPU),-gpu) \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),100)) $(if $(STEPS),-steps $(STEPS) -replays 0)
 
@@ -109,7 +108,7 @@ parity: engine                ## SEEDS=100 random days of requests and of comman
 # MORNINGS= plays none.
 MORNINGS ?= $(if $(SEED),,.)
 sequences: engine             ## the prompt tokens in SEEDS=200 sequences and in coding agents' mornings, through a node and with Ollama alone
-	$(LONG) $(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 -parallel 4 $(OWN_NETWORK) ./e2e/checkpoints -v -run 'Sequences|Mornings' -mornings '$(MORNINGS)' \
+	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 -parallel 4 $(OWN_NETWORK) ./e2e/checkpoints -v -run 'Sequences|Mornings' -mornings '$(MORNINGS)' \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),200)) \
 	  $(if $(LOGS),-logs) $(if $(RECORDED),-recordings $(CURDIR)/.cache/$@)
 

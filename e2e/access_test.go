@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"github.com/ollamamax/ollamamax/internal/access"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // closedMember is a node with a real Ollama that holds the model sentence. Others could reach its API, so it asks everybody for a key.
@@ -55,6 +56,7 @@ func laptop(t *testing.T) (home, public string) {
 }
 
 func TestUnmodifiedClientsSignIn(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	npm := newNPMClients(t)
 	m := closedMember(t, "a")
@@ -133,6 +135,7 @@ func TestUnmodifiedClientsSignIn(t *testing.T) {
 }
 
 func TestAHostilePageReadsAndChangesNothing(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	m := fakeMember(t, "a", "m")

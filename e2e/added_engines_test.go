@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // onNode runs a command at a member, and returns its output. The command must end with this status, and print all of the texts.
@@ -24,6 +25,7 @@ func onNode(t *testing.T, m *member, command string, status int, texts ...string
 }
 
 func TestAResponseIsResumedOnAnotherEngineOfItsNode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	folder, ollamas, addrs := t.TempDir(), map[string]*program{}, map[string]string{}
 	for _, name := range []string{"one", "two"} { // as for two GPUs
@@ -82,6 +84,7 @@ func TestAResponseIsResumedOnAnotherEngineOfItsNode(t *testing.T) {
 }
 
 func TestAnAddedEngineServesTheClusterWithoutRevealingItsKey(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	const key = "sesame-of-the-box"
 	a, b, c := fakeMember(t, "a", "first"), fakeMember(t, "b", "second"), fakeMember(t, "c")

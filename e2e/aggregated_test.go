@@ -9,6 +9,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // wholeRequests ask for responses in one piece. The gateway asks the engine for a stream instead, except where the name
@@ -120,6 +121,7 @@ func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []s
 }
 
 func TestAnAggregatedResponseIsTheOneThatAnOllamaGives(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engine := startOllama(t, "noise")
 	createFrom(t, engine, "go", "noise", map[string]any{"template": goTemplate})
@@ -131,6 +133,7 @@ func TestAnAggregatedResponseIsTheOneThatAnOllamaGives(t *testing.T) {
 }
 
 func TestAnAggregatedResponseIsTheOneThatALlamaServerGives(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engine := startLlamaServer(t)
 	rec := newRecorder(t, engine)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func faults(t *testing.T, m *member) (list api.Faults) {
@@ -20,6 +21,7 @@ func faults(t *testing.T, m *member) (list api.Faults) {
 
 // TestAFrozenEngineIsRestartedWithoutAUser only waits, for two minutes.
 func TestAFrozenEngineIsRestartedWithoutAUser(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fromTheStart(t, aFrozenEngineIsRestarted)
 }
 

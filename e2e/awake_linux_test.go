@@ -7,9 +7,12 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestWithoutSleepSettingsBothMachinesStayAwakeDuringAResponse(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	asked := fakeMember(t, "asked")
 	writer := &member{name: "writer", dataDir: filepath.Join(t.TempDir(), "writer"), args: []string{"--engine-url", startFake(t, "-token-gap", "1s")}}

@@ -11,6 +11,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/control/backup"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // expect runs a command against the member, checks its exit status and a part of its output, and returns the output.
@@ -60,6 +61,7 @@ func backupFile(t *testing.T, text string) string {
 
 // The moments of the kills are spread over the time that an undisturbed command takes.
 func TestKillingABackupOrARestoreLeavesTheOldStateOrTheNew(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	besideOthers(t)
 	const models, users = 3, 150
 	moments, victims := 1, []string{"the command"} // cmd/ollamamax kills the nodes, in a simulated cluster

@@ -5,9 +5,12 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/process"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestFiguresOfANodeAtRest(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := form(t, fakeMember(t, "a", "m"), fakeMember(t, "b", "m"), fakeMember(t, "c", "m"))
 	time.Sleep(3 * time.Second) // what starting costs is over

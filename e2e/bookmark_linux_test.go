@@ -5,11 +5,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestABookmarkOutlivesTheInvitingNode invites a phone on desk, closes its browser, unplugs desk, and opens the bookmark.
 // The phone can always find ollamamax.local. Of its addresses, that of desk comes first.
 func TestABookmarkOutlivesTheInvitingNode(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	for name, c := range map[string]struct{ flags, want string }{
 		"at the node that stays on": {"", "10.11.43.2"},

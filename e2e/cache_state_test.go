@@ -8,6 +8,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/slotfolder"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // awaitCacheSays waits until `ollamamax cache` prints some words.
@@ -21,6 +22,7 @@ func awaitCacheSays(t *testing.T, m *member, words string) {
 
 // TestTheCacheIsOnOnlyOnceAModelCanBeSaved enables the cache while a model is loaded, and sends only short prompts.
 func TestTheCacheIsOnOnlyOnceAModelCanBeSaved(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	home := homeDir(t)
 	user := []string{"HOME=" + home, "XDG_CONFIG_HOME="}

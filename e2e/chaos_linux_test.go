@@ -16,6 +16,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // These tests need several minutes each, and `make chaos` runs them. CHAOS says for how long each injects faults, and SEED chooses the
@@ -49,6 +50,7 @@ const (
 
 // TestChaosIsDetectedAndRepaired injects faults of all kinds.
 func TestChaosIsDetectedAndRepaired(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 16, quickEngine)
 	c.begin(12, 24)
@@ -69,6 +71,7 @@ func TestChaosIsDetectedAndRepaired(t *testing.T) {
 
 // TestACrashIsDetectedAndRepaired is the short form of the test above.
 func TestACrashIsDetectedAndRepaired(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	random := chaosSeed(t)
 	c := newChaos(t, 4, quickEngine)
@@ -84,6 +87,7 @@ func TestACrashIsDetectedAndRepaired(t *testing.T) {
 
 // TestChaosOfOrdinaryDays has load that comes and goes, short pauses, and machines that users switch off and on.
 func TestChaosOfOrdinaryDays(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine)
 	c.begin(4, 40)
@@ -124,6 +128,7 @@ func TestChaosOfOrdinaryDays(t *testing.T) {
 
 // TestChaosIsNoticedSoon measures when all others know that a machine is gone.
 func TestChaosIsNoticedSoon(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 5, quickEngine)
 	c.begin(10, 24)
@@ -184,6 +189,7 @@ func spread(all []time.Duration) string {
 
 // TestChaosKillsHalfOfTheMachines has load that is 70 % of what the other half can do.
 func TestChaosKillsHalfOfTheMachines(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, random := chaosFor(t)
 	for _, size := range []int{2, 4, 10, 15} {
 		t.Run(strconv.Itoa(size), func(t *testing.T) {
@@ -229,6 +235,7 @@ func TestChaosKillsHalfOfTheMachines(t *testing.T) {
 
 // TestChaosOfASlowEngine makes one of eight engines twice as slow, again and again.
 func TestChaosOfASlowEngine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, random := chaosFor(t)
 	c := newChaos(t, 8, steadyEngine, "--config", configured(t, "fault: {healing: off}\n"))
 	// The engines have had busy moments. If one has never generated two responses at once, nobody can know whether half
@@ -294,6 +301,7 @@ func (c *chaos) slow() (names []string) {
 
 // TestChaosAtRestCostsNothing measures the CPU time of the nodes, without requests and for each request.
 func TestChaosAtRestCostsNothing(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, _ := chaosFor(t)
 	c := newChaos(t, 4, "-slots 8")
 	used := func() (all time.Duration) {

@@ -13,11 +13,13 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestChaosWithRealOllamas injects one fault after another into four machines with real Ollamas, which all hold the model m. An Ollama
 // repairs some of these faults by itself, and slow is not broken: then nobody should notice a fault.
 func TestChaosWithRealOllamas(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	lasts, random := chaosFor(t)
 	names := []string{"m1", "m2", "m3", "m4"}
 	c := &chaos{home: newHome(t, names...), fakes: t.TempDir(), slowest: 20 * time.Second, busy: map[*member]bool{}}
@@ -125,6 +127,7 @@ func whole(c *chaos, m *member) {
 
 // TestChaosBetweenTwoMachines loses all packets between the leader and another machine. The other machines reach both.
 func TestChaosBetweenTwoMachines(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	chaosFor(t)
 	c := newChaos(t, 4, quickEngine)
 	c.begin(10, 24)

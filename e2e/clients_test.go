@@ -98,6 +98,7 @@ func (c *npmClients) run(t *testing.T, script string, env map[string]string) (pa
 }
 
 func TestUnmodifiedClientsWorkThroughTheCluster(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
 	npm := newNPMClients(t)
 	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))

@@ -8,9 +8,12 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestTheOllamaCommandWorksThroughEveryNode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))
 	for _, m := range c {
@@ -40,6 +43,7 @@ func TestTheOllamaCommandWorksThroughEveryNode(t *testing.T) {
 }
 
 func TestAGatewayWithoutAnEngineMakesAndPullsModelsOnOneOfTheOthers(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dir := engineDir(t)
 	bare := &member{name: "bare", dataDir: filepath.Join(t.TempDir(), "bare"), args: []string{"--engine", "none"}}

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // ollama runs the real command against a node and returns what it printed.
@@ -62,12 +64,14 @@ func exerciseCommand(t *testing.T, node string) {
 }
 
 func TestTheOllamaCommandWorksThroughANode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-url", startOllama(t))
 	exerciseCommand(t, node)
 }
 
 func TestTheOllamaCommandWorksWithASupervisedEngine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-command", newest(t))
 	exerciseCommand(t, node)

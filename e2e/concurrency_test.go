@@ -3,9 +3,12 @@ package e2e
 import (
 	"path/filepath"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestANodeReadsAModelsSlotsFromOllamasRunner(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	node := memberOf(t, "home", newest(t))
 	node.env = exact

@@ -11,11 +11,14 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const connectLatencyLimit = time.Millisecond
 
 func TestFiguresOfConnect(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := newExposedCluster(t, "a", "b", "c")
 	for _, m := range c.nodes {

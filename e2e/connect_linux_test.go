@@ -11,9 +11,12 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestConnectIsAnOllamaThatOutlivesItsEntryNode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newExposedCluster(t, "one", "two")
 	model := newPausingModel()

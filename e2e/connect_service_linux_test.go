@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const shortPrompt = `/api/generate -d '{"model":"llama3.2","prompt":"Hi","stream":false,"options":{"num_predict":2}}'`
@@ -21,6 +23,7 @@ func (c *computer) findsTheClusterAt(port string) {
 }
 
 func TestTheGuideForConnectAndItsService(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	o := newExposedPair(t, "device")
 	studio, laptop := o.computers["studio"], o.home.newComputer("laptop", 4)
@@ -96,6 +99,7 @@ func TestTheGuideForConnectAndItsService(t *testing.T) {
 
 // TestTheImageRunsConnectWithItsComposeFile sends requests where the file tells Open WebUI to send them.
 func TestTheImageRunsConnectWithItsComposeFile(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dir := released(t)
 	services := yamlFile(t, "../deploy/compose.connect.yaml")[0].Get("services")

@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // containerHost is a machine with a LAN, the bridge docker0, and a container on it. All are network namespaces of the test.
@@ -58,6 +60,7 @@ func (h *containerHost) curl(pid, url string) string {
 }
 
 func TestAnOllamaInAContainerGetsAndGivesModels(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	h := newContainerHost(t)
 	_, port, _ := strings.Cut(freeAddr(t), ":")

@@ -16,6 +16,7 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -101,6 +102,7 @@ func (o loggingOllama) nodeWithManifest(t *testing.T) string {
 }
 
 func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	o := narrowOllama(t)
 	node := o.nodeWithManifest(t)
@@ -161,6 +163,7 @@ func TestALongPromptStaysOnV1WithAnUnlistedManifest(t *testing.T) {
 }
 
 func TestALongPromptIsConvertedIfOllamaTakesNoUnlistedManifest(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	o := narrowOllama(t)
 	proxy := httputil.NewSingleHostReverseProxy(&url.URL{Scheme: "http", Host: strings.TrimPrefix(o.url, "http://")})

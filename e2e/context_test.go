@@ -10,6 +10,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -18,6 +19,7 @@ var varying = regexp.MustCompile(`"(id|item_id|request_id)":"[^"]*"|"(created|cr
 
 // The node's Ollama has a window that is too small for the prompts. A second Ollama has a large one, and shows what is right.
 func TestSmokeAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
+	testenv.Tier(t, "short")
 	t.Parallel()
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 1024})
 	small, large := startOllamaWith(t, []string{"OLLAMA_CONTEXT_LENGTH=512"}), startOllama(t)
@@ -71,6 +73,7 @@ func expectWhole(t *testing.T, url, model string, tokens int) {
 
 // `ollama cp` gives a model the name that an agent expects. Ollama runs both names in one process.
 func TestTwoNamesOfAModelShareItsWindow(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	o := smallWindowOllama(t)
 	ask(t, "POST", o.url+"/api/copy", `{"source":"m","destination":"twin"}`)
@@ -85,6 +88,7 @@ func TestTwoNamesOfAModelShareItsWindow(t *testing.T) {
 }
 
 func TestAGrownWindowIsShownAndLeavesNothingBehind(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
 	o := smallWindowOllama(t)
 	_, before := ask(t, "GET", o.url+"/api/tags", "")
@@ -103,6 +107,7 @@ func TestAGrownWindowIsShownAndLeavesNothingBehind(t *testing.T) {
 }
 
 func TestImpossibleWindowsGetOllamasOwnResponses(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	alone, behind := smallWindowOllama(t), smallWindowOllama(t)
 	_, node := startReadyNode(t, "--engine-url", behind.url)
@@ -137,6 +142,7 @@ func TestImpossibleWindowsGetOllamasOwnResponses(t *testing.T) {
 
 // The long prompt skips a size, which needs the exact length from Ollama's refusal.
 func TestAWindowGrowsFromTheNumCtxOfAModelfile(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 2048})
 	o := startLogging(t, newest(t), "OLLAMA_CONTEXT_LENGTH=256")

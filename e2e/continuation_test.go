@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const goTemplate = `{{- range .Messages }}<|{{ .Role }}|>{{ .Content }}<|end|>{{ end }}<|assistant|>`
@@ -31,6 +32,7 @@ func continuationModels(t *testing.T, url string) {
 
 // TestAnotherOllamaResumesAResponse asks one Ollama for responses, and another one for the rest of them.
 func TestAnotherOllamaResumesAResponse(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fromTheStart(t, anotherOllamaGoesOn)
 }
 

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // thinkingModel makes a model whose thinking ends at a certain letter. The model noise writes no tags, but soon writes each letter.
@@ -80,6 +81,7 @@ func startLlamaServer(t *testing.T) string {
 }
 
 func TestALlamaServerResumesTheResponseOfAnother(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	first, second := startLlamaServer(t), startLlamaServer(t)
 	const turns = `"messages":[{"role":"user","content":"Hé \"x\""},{"role":"assistant","content":"Ho"},{"role":"user","content":"%s now?"}]`

@@ -10,6 +10,8 @@ import (
 	"sync"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // conversationLoad describes conversations that run at the same time. Each request has the whole history of its conversation.
@@ -159,6 +161,7 @@ func (k conversationLoad) compare(t *testing.T, most float64) {
 }
 
 func TestFiguresOfConversations(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	for n, rounds := range map[int]int{9: 1, 12: 2} { // of twelve caches
 		t.Run(fmt.Sprint(n), func(t *testing.T) {

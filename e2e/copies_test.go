@@ -12,11 +12,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // TestFiguresOfWhatTheRegistrySends pulls a new model on all nodes at the same time.
 func TestFiguresOfWhatTheRegistrySends(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	for _, n := range []int{3, 8} {
 		t.Run(fmt.Sprint(n), func(t *testing.T) {
@@ -79,6 +81,7 @@ func blobsIn(t *testing.T, folder string) (n int64) {
 // TestFiguresOfALostReplica kills a node that holds one of two replicas, in clusters of three nodes. It subtracts the time for the copy
 // itself, which the new node logs.
 func TestFiguresOfALostReplica(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	const clusters = 4
 	var mu sync.Mutex

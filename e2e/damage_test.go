@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // weights returns the largest blob in the folder of a member's own Ollama, and the digest in its name.
@@ -82,6 +83,7 @@ func replicaOn(t *testing.T, m *member, model, node string) (api.Replica, bool) 
 }
 
 func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b := realMember(t, "a"), realMember(t, "b")
 	for _, m := range []*member{a, b} {
@@ -156,6 +158,7 @@ func TestADamagedBlobIsFoundAndReplaced(t *testing.T) {
 }
 
 func TestAnEditedOriginalStaysUntilItsMachineIsToldToRepairIt(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	const created, edited = "Be brief.", "Be brief, and answer in French."
 	a, b := realMember(t, "a"), realMember(t, "b")

@@ -13,6 +13,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // usualPorts is held by the test that uses the ports from 11435 on, as each demo does.
@@ -51,6 +53,7 @@ func waitForDemo(t *testing.T, p *program) {
 }
 
 func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	p := startDemo(t, filepath.Join(trainedDir(t), "chat.gguf"), "TMPDIR="+t.TempDir())
 	show := regexp.MustCompile(`(?s)Paris\?.*reading speed:\n(.*) ?⟨node-\d died; node-\d takes over⟩(.*)\n\nnode-\d was killed`).
 		FindStringSubmatch(p.output.String())
@@ -60,6 +63,7 @@ func TestFieldTheDemoAsksTheTrainedModel(t *testing.T) {
 }
 
 func TestDemoShowsHowAResponseSurvivesItsMachineAndLeavesNothingBehind(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engineDir(t)
 	takeUsualPorts(t)

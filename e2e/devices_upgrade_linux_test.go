@@ -5,10 +5,12 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The Ollama of studio is open to the network, and that of tower is not. A program on tower stands in for a phone.
 func TestAMachinesModelsStayClosedToTheDevicesOfAnotherDuringAnUpgrade(t *testing.T) {
+	testenv.Tier(t, "releases")
 	t.Parallel()
 	debianTree(t)
 	h := newHome(t)

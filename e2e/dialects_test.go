@@ -15,6 +15,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // recorder stands between a node and its engine and keeps the bytes of every response, by request id.
@@ -115,6 +117,7 @@ var inference = []struct{ name, path, body string }{
 }
 
 func TestResponsesAreTheBytesOfTheirEngine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engine := startOllama(t, "noise", "embed")
 	rec := newRecorder(t, engine)
@@ -170,6 +173,7 @@ func audio(model string) (contentType, body string) {
 }
 
 func TestAudioIsAnsweredAsOllamaAnswersIt(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engine := startOllama(t, "noise")
 	_, node := startReadyNode(t, "--engine-url", engine)
@@ -185,6 +189,7 @@ func TestAudioIsAnsweredAsOllamaAnswersIt(t *testing.T) {
 }
 
 func TestBadInputIsAnsweredAsOllamaAnswersIt(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engine := startOllama(t, "noise")
 	rec := newRecorder(t, engine)

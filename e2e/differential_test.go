@@ -19,11 +19,14 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestRandomRequestsFareAsWithOllamaAlone sends each request to a real Ollama, through a node, and through the nodes that must translate
 // it. OLLAMAMAX_DIFFERENTIAL=SEED,COUNT tries other requests.
 func TestRandomRequestsFareAsWithOllamaAlone(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	seed, count := uint64(1), 180
 	if text := os.Getenv("OLLAMAMAX_DIFFERENTIAL"); text != "" {

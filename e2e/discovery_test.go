@@ -11,10 +11,12 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/mesh/dnstest"
 )
 
 func TestAClusterWhoseAddressesAllChangedFindsItselfAgain(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c, server := form(t, fakeMember(t, "a", "m"), fakeMember(t, "b", "m"), fakeMember(t, "c", "only-c")), dnstest.Start(t)
 	for _, tc := range []struct {

@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The sections of docs/containers.md about compose.yaml. Only TestRealDocker follows the last two.
@@ -26,6 +28,7 @@ const (
 
 // TestRealDocker follows docs/containers.md on two machines with a Docker engine each. tower begins with the previous release.
 func TestRealDocker(t *testing.T) {
+	testenv.Tier(t, "releases")
 	dockerParts(t)
 	h, downloads := newHome(t), released(t)
 	packOllama(t, downloads+"/ollama.tar")

@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The addresses in the guide stand for fake engines and for a second cluster on this machine.
 func TestTheGuideForEnginesAndFallbackProviders(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	home, office := fakeMember(t, "studio", "llama3.2"), fakeMember(t, "office", "large")
 	settings := quietConfig(t)

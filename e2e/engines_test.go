@@ -13,6 +13,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // llamaServer is the real llama-server that `make engine` brings.
@@ -56,6 +57,7 @@ func sameBytes(t *testing.T, node *member, rec *recorder, from string) {
 }
 
 func TestARealLlamaServerAnswersThroughAnotherNode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	addr := freeAddr(t)
 	host, port, _ := strings.Cut(addr, ":")
 	engine := start(t, nil, llamaServer(t), "--host", host, "--port", port, "--model", filepath.Join(engineDir(t), "noise.gguf"), "--alias", "noise",
@@ -107,6 +109,7 @@ func TestARealLlamaServerAnswersThroughAnotherNode(t *testing.T) {
 }
 
 func TestANodeRunsARealLlamaServer(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	command, model := llamaServer(t), filepath.Join(engineDir(t), "noise.gguf")
 	llama := &member{name: "llama", dataDir: filepath.Join(t.TempDir(), "llama"), args: []string{"--engine", "llama-server", "--engine-command", command}}

@@ -3,9 +3,12 @@ package e2e
 import (
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestAJoinWithoutATerminalCopiesModelsOnlyWithItsFlag(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	h := newHome(t)

@@ -19,6 +19,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // tap stands before an Ollama. It notes the requests' bodies, and stops a stream in its middle while the test wants that.
@@ -169,6 +170,7 @@ func waitsBeyondTheLimit(r api.Request) bool {
 }
 
 func TestTwoClustersAreEachOthersFallbackProvider(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	h := newTwoClusters(t)
 	want := undisturbed(t, h.pc.url, []prompt{tale("cut-at-home"), tale("cut-at-work")})

@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/engine/runner"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -43,6 +44,7 @@ func hasSharedFile(t *testing.T, m *member) bool {
 }
 
 func TestEachFamilyIsRestoredAndStartsWarm(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	for _, family := range modelFamilies[1:] { // TestALongConversationIsNotReadTwice has a dense model
 		t.Run(familyName(family), func(t *testing.T) {
@@ -74,6 +76,7 @@ func TestEachFamilyIsRestoredAndStartsWarm(t *testing.T) {
 
 // Gemma 4's draft model reads the model's own KV cache, so a restored cache must be enough for both.
 func TestGemma4WithItsDraftGeneratesTheSameTextAfterARestore(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a := saver(t, "a", "")
 	c := form(t, a)

@@ -21,12 +21,15 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 var agentSeed = flag.Uint64("agent-seed", 1, "chooses the moments at which machines die under Codex and pi")
 
 // The agent asks a machine without the model. Two others have it, in real Ollamas whose tokens the test writes.
 func TestFieldAgentsFinishTheirTaskWhileMachinesDie(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	const runs = 20
 	for i, agent := range []codingAgent{codex, pi} {

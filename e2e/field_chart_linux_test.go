@@ -6,6 +6,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // renderChart runs `helm template` on the packaged chart, which needs no cluster.
@@ -37,6 +39,7 @@ func chartObjects(c *containerTools, values string) map[string]gjson.Result {
 }
 
 func TestFieldChartRefusesWrongValues(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	c := newContainerTools(t)
 	for values, want := range map[string]string{
 		"replicas: -1":                           "/replicas",
@@ -69,6 +72,7 @@ func TestFieldChartRefusesWrongValues(t *testing.T) {
 }
 
 func TestFieldChartAppliesItsValues(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	c := newContainerTools(t)
 	objects := chartObjects(c, `
 replicas: 2
@@ -110,6 +114,7 @@ serviceMonitor: {enabled: true, keySecret: viewer}`)
 }
 
 func TestFieldChartAppliesTheUsualValues(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	objects := chartObjects(newContainerTools(t), `
 nameOverride: llm
 commonLabels: {team: ai}
@@ -152,6 +157,7 @@ httpRoute: {enabled: true, parentRefs: [{name: public}], hostnames: ["*.example.
 }
 
 func TestFieldChartAcceptsTheValuesOfThePreviousRelease(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	c := newContainerTools(t)
 	objects := chartObjects(c, outputOf(t, "git", "show", previousRelease+":deploy/helm/ollamamax/values.yaml"))
 	want := "localhost/ollamamax:" + yamlFile(t, "../deploy/helm/ollamamax/Chart.yaml")[0].Get("appVersion").Str
@@ -161,6 +167,7 @@ func TestFieldChartAcceptsTheValuesOfThePreviousRelease(t *testing.T) {
 }
 
 func TestTheChartsReadmeHasEveryValue(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	readme := string(contentOf(t, "../deploy/helm/ollamamax/README.md"))
 	for name, value := range yamlFile(t, "../deploy/helm/ollamamax/values.yaml")[0].Map() {
 		if strings.Contains(readme, "`"+name+"`") {

@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 var connectSeed = flag.Uint64("connect-seed", 1, "chooses the moments at which the entry node of connect fails")
@@ -22,6 +24,7 @@ type connectClient func(t *testing.T, c *exposedCluster) func(task string) error
 
 // Each client has three nodes with real Ollamas, whose tokens the test writes. No two nodes write the same words.
 func TestFieldTasksBehindConnectSurviveTheirEntryNode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	atOnce(t, map[string]func(*testing.T){
 		"ollama":     func(t *testing.T) { failEntryNodes(t, 0, ollamaBehindConnect, chatScript) },

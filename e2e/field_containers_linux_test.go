@@ -12,6 +12,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // containerTools are the programs of tools/containers.sh, with a home folder and no other environment.
@@ -48,6 +50,7 @@ func (c *containerTools) background(words ...string) {
 }
 
 func TestFieldComposeReadsTheFile(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	c := newContainerTools(t)
 	// Also with the line for GPUs, which is a comment.
 	gpus := c.must(`sed 's/# deploy:/deploy:/' compose.yaml >cards.yaml && JOIN=omx1-abc docker-compose -f cards.yaml config --format json`)
@@ -70,6 +73,7 @@ func TestFieldComposeReadsTheFile(t *testing.T) {
 }
 
 func TestFieldPodmanLoadsTheImage(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	c := newContainerTools(t)
 	// The tests' namespace has one user, so the files cannot have their owners.
 	podman := "podman --root store --runroot run --tmpdir tmp --storage-driver vfs --storage-opt vfs.ignore_chown_errors=true --events-backend none "
@@ -85,6 +89,7 @@ func TestFieldPodmanLoadsTheImage(t *testing.T) {
 
 // The control plane is real, and has no kubelet: it makes the pods and their claims, and nothing starts them.
 func TestFieldKubernetesAcceptsTheManifest(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	c := newContainerTools(t)
 	etcd, peers, api, token := "http://"+freeAddr(t), "http://"+freeAddr(t), freeAddr(t), rand.Text()
 	_, port, _ := strings.Cut(api, ":")

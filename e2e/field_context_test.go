@@ -10,11 +10,13 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
 // Each agent's first request is too long for an Ollama at its defaults. Ollama's own log shows what the model has read.
 func TestFieldAgentsGetTheWindowThatTheyNeed(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	file := toyFile(t, tinymodel.Spec{Name: "sentence", Context: 131072})
 	for _, agent := range []codingAgent{claudeCode, codex, opencode} {
@@ -50,6 +52,7 @@ func TestFieldAgentsGetTheWindowThatTheyNeed(t *testing.T) {
 
 // The KV cache is saved only if that gains a second. The toy's feed-forward layer makes a turn take longer, as with a real model.
 func TestFieldAGrowingConversationIsNotReadTwice(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	a := realMember(t, "a")
 	a.args = append(a.args, "--config", configured(t, unfrozen))
@@ -73,6 +76,7 @@ func TestFieldAGrowingConversationIsNotReadTwice(t *testing.T) {
 
 // The node's Ollama has a window that is too small for the prompt. A second Ollama has the larger one, and shows what is right.
 func TestFieldATrainedModelGivesOllamasOwnTextInAGrownWindow(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	small, large := startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=512"), startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=1024")
 	for _, engine := range []loggingOllama{small, large} {

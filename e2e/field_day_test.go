@@ -16,6 +16,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -40,6 +41,7 @@ type speaker struct {
 
 // TestFieldAWorkingDay plays the same day with and without the KV cache, for each family of models.
 func TestFieldAWorkingDay(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	for _, family := range modelFamilies {
 		t.Run(familyName(family), func(t *testing.T) {

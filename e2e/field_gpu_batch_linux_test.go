@@ -12,10 +12,12 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // llama.cpp copies the experts that are in RAM to the GPU once for each batch. A simulated GPU has no real speed, so this counts batches.
 func TestFieldGPUWithExpertsInRAM(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	const promptTokens = 12000
 	fieldDir(t)
 	g := startOllamaOnGPU(t, buildSimulatedGPU(t), hollowModel(t, "moe"), gpuSetup{total: 8 << 10, taken: 512})

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // gpuNode is a node with 32 GiB of RAM, whose real Ollama has the model m and a simulated GPU.
@@ -29,6 +31,7 @@ type gpuSetup struct {
 }
 
 func TestFieldGPU(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	backend := buildSimulatedGPU(t)
 

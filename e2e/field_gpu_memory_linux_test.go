@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/gguf"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
@@ -48,6 +49,7 @@ var gpuShapes = []gpuShape{
 }
 
 func TestFieldGPUEstimates(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	backend := buildSimulatedGPU(t)
 
@@ -69,6 +71,7 @@ func TestFieldGPUEstimates(t *testing.T) {
 }
 
 func TestFieldGPUCorrectsAWrongEstimate(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	const perToken = 128 << 10
 	fieldDir(t)
 	backend := buildSimulatedGPU(t)
@@ -145,6 +148,7 @@ func footprintOfHollow(t *testing.T, folder string) cluster.Footprint {
 
 // Each draw has its own Ollama and node, so that a node learns nothing from earlier draws, and a seed can be replayed alone.
 func TestFieldGPUVerdicts(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	const draws, atOnce, mostWrong, mostUnknown = 60, 4, 2, 6
 	fieldDir(t)
 	first, err := strconv.Atoi(cmp.Or(os.Getenv("FIRST"), "1"))

@@ -7,11 +7,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The simulated GPU computes nothing, so a scripted runner invents the embeddings, scores and responses. The real llama-server still
 // loads each model and takes its VRAM. This test therefore shows what Ollama loads and evicts, and nothing about the scores.
 func TestFieldGPUWithAReranker(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	backend := buildSimulatedGPU(t)
 	realServer := useScriptedRunner(t)

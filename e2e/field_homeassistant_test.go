@@ -9,6 +9,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // smartHome is a Home Assistant whose model runs on a node with one slot.
@@ -21,6 +23,7 @@ type smartHome struct {
 
 // TestFieldHomeAssistant sets up Home Assistant as docs/clients.md says, and uses its voice assistant beside its AI task.
 func TestFieldHomeAssistant(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	python := homeAssistantPython(t)
 	s := &smartHome{}
 	runner := func(*worker) http.HandlerFunc { return s.model.ServeHTTP }

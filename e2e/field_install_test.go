@@ -6,10 +6,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The test types the lines of docs/install.md. It installs the last commit, and compiles all of the project's packages again.
 func TestFieldGoInstallFromAGitURL(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	lines := regexp.MustCompile(`(?s)\n    GOPRIVATE=.*?@latest\n`).Find(contentOf(t, "../docs/install.md"))
 	if lines == nil {

@@ -7,10 +7,13 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // `ollama launch pi` first updates pi from the internet, so only Codex runs here.
 func TestFieldOllamaLaunchGivesCodexTheKeyInItsAddress(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	agents := filepath.Join(fieldDir(t), "agents", "node_modules", ".bin")
 	node, err := exec.LookPath("node")
 	if err != nil {

@@ -10,10 +10,13 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The cluster has no Ollama. One node has three llama-servers, and the clients ask the other node.
 func TestFieldClientsUseLlamaServers(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	engines := map[string]string{
 		"chat":  fieldLlamaServer(t, "chat", "chat.gguf"),

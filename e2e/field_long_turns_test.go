@@ -15,6 +15,7 @@ import (
 
 	"github.com/ollama/ollama/fs/gguf"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -34,6 +35,7 @@ var longTurnFormats = []struct{ route, body, response string }{
 // The model has a real tokenizer and next to no weights, so a cached turn takes little more than what Ollama and the node add.
 // The times are only logged: e2e/README.md has them.
 func TestFieldALongConversationOnV1CostsOneCallForEachTurn(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 131072, Tokenizer: trainedTokenizer(t)})
 	alone, behind := startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=65536"), startLoggingOllama(t)
 	for _, engine := range []loggingOllama{alone, behind} {

@@ -10,11 +10,14 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The cluster's only engine is a real mlx_lm.server, which speaks only OpenAI's chats and completions.
 // field/mlx_models.py describes its models.
 func TestFieldMLXServesAllChatRoutes(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	engine, noise := fieldMLX(t)
 	const script = "field/script"
 	holder := &member{name: "holder", dataDir: filepath.Join(t.TempDir(), "holder"), args: []string{"--engine", "openai", "--engine-url", engine}}

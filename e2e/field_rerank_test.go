@@ -13,6 +13,8 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 	"github.com/google/go-cmp/cmp/cmpopts"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The Python scripts have the same query and documents, from field/reranking.py. The best document is not the first.
@@ -29,6 +31,7 @@ var kettleDocuments = []string{
 }
 
 func TestFieldRerankingClientsGetTheScoresOfADirectRequest(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	pc := startRerankingPC(t, newest(t))
 	create(t, pc.url, "rerank", filepath.Join(trainedDir(t), "rerank.gguf"))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // savedRuns is the number of runs of each row.
@@ -122,6 +123,7 @@ var savedRows = []struct {
 // TestFieldSavedPromptsBesideReading measures each row with the feature on and off, by turns. Only with
 // OLLAMAMAX_FIGURES are the times judged.
 func TestFieldSavedPromptsBesideReading(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	trainedDir(t)
 	on, standby := newSavingHome(t, ""), newSavingHome(t, "prompt_cache: {standby: true}\n")
 	off := newSavingHome(t, "prompt_cache: {enabled: false}\n")
@@ -161,6 +163,7 @@ func TestFieldSavedPromptsBesideReading(t *testing.T) {
 
 // TestFieldAHundredBadFilesGiveNoWrongText uses the model noise, whose response depends on each byte of its cache.
 func TestFieldAHundredBadFilesGiveNoWrongText(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	trainedDir(t) // it is too slow for `make test-all`
 	a, b := saver(t, "a", ""), saver(t, "b", "")
 	c := form(t, a, b)
@@ -209,6 +212,7 @@ func TestFieldAHundredBadFilesGiveNoWrongText(t *testing.T) {
 
 // TestFieldALlamaServerRestores restarts a llama-server with one model, and one with several.
 func TestFieldALlamaServerRestores(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	for name, models := range map[string][]string{"alone": {"m"}, "router": {"m", "other"}} {
 		t.Run(name, func(t *testing.T) {
 			m := &member{name: "a", dataDir: filepath.Join(t.TempDir(), "a"), args: []string{"--engine", "llama-server", "--engine-command", router(t)}}

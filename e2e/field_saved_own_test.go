@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // ownChatBytes is the size of a first message that the trained model reads for several seconds.
@@ -28,6 +30,7 @@ func savesAndRestores(t *testing.T, m *member, forget func()) {
 
 // TestFieldYourOwnOllamaRestores types `cache on` while the model is loaded, as one user who runs both programs.
 func TestFieldYourOwnOllamaRestores(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	model, home := filepath.Join(trainedDir(t), "chat.gguf"), homeDir(t)
 	user := []string{"HOME=" + home, "XDG_CONFIG_HOME=", "SUDO_USER=", "SUDO_UID="}
 	ollama := startOllamaWith(t, user)
@@ -58,6 +61,7 @@ func TestFieldYourOwnOllamaRestores(t *testing.T) {
 
 // TestFieldYourOwnLlamaServerRestores starts a llama-server with another folder than prompt_cache.folder, and then with the same.
 func TestFieldYourOwnLlamaServerRestores(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	model, addr := filepath.Join(trainedDir(t), "chat.gguf"), freeAddr(t)
 	host, port, _ := net.SplitHostPort(addr)
 	serve := func(folder string) *program {

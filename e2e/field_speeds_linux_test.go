@@ -12,9 +12,12 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestFieldTheNodeThatBecomesTheFastestGetsTheWork(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	a, _ := throttledMember(t, "a", 40)
 	b, percentOfB := throttledMember(t, "b", 20)

@@ -1,8 +1,13 @@
 package e2e
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
+)
 
 func TestFieldSystemsArm64WorksBesideAmd64(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	systemsDir(t)
 	linux, linuxModels := folderMember(t, "linux", quietModels)
 	arm, armModels := folderMember(t, "arm", quietModels)

@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // fieldClients are the programs that must work through a cluster as they do with an Ollama.
@@ -28,6 +30,7 @@ var fieldClients = []struct {
 }
 
 func TestFieldClientsGetTheSameFromAClusterAsFromOllama(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	remote := remoteModel(t)
 	alone := fieldServer{url: fieldOllama(t), key: "ollama", remote: remote} // the key that Ollama's documentation tells users to send

@@ -24,6 +24,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // toolUser has a program ask a model that calls tools, and returns what the program's user sees.
@@ -31,6 +32,7 @@ type toolUser func(t *testing.T, url, model string) string
 
 // Each program uses a model at an Ollama alone, and then the same model behind each kind of engine of a cluster.
 func TestFieldProgramsCallToolsDirectlyAndTranslated(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	bench := newToolBench(t)
 	for _, program := range []struct {

@@ -17,6 +17,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -24,6 +25,7 @@ import (
 var bothWays = [][2]string{{"gpu", "cpu"}, {"cpu", "gpu"}}
 
 func TestFieldVulkanOffloadsAreReported(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	gpu := memberOn(t, "gpu", "")
 	form(t, gpu).share(t, smallNoise(t))
 
@@ -49,6 +51,7 @@ func TestFieldVulkanOffloadsAreReported(t *testing.T) {
 }
 
 func TestFieldVulkanPassesSelftest(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	gpu := memberOn(t, "gpu", "")
 	cpu := memberOn(t, "cpu", "")
 	gpu.env = append(gpu.env, "OLLAMA_CONTEXT_LENGTH=512")
@@ -71,6 +74,7 @@ func TestFieldVulkanPassesSelftest(t *testing.T) {
 }
 
 func TestFieldVulkanWindowGrows(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	gpu := memberOn(t, "gpu", "")
 	gpu.env = append(gpu.env, "OLLAMA_CONTEXT_LENGTH=512")
 	form(t, gpu).share(t, smallNoise(t))
@@ -87,6 +91,7 @@ func TestFieldVulkanWindowGrows(t *testing.T) {
 }
 
 func TestFieldVulkanKVCacheMoves(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	const standby = "prompt_cache: {standby: true}\n"
 	members := map[string]*member{"gpu": memberOn(t, "gpu", standby), "cpu": memberOn(t, "cpu", standby)}
 	entry := members["cpu"]
@@ -110,6 +115,7 @@ func TestFieldVulkanKVCacheMoves(t *testing.T) {
 }
 
 func TestFieldVulkanFailsOver(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	for _, way := range bothWays {
 		t.Run(way[0]+" to "+way[1], func(t *testing.T) {
 			// With a weight of 0, the survivor gets a request only when the other node is gone.
@@ -132,6 +138,7 @@ func TestFieldVulkanFailsOver(t *testing.T) {
 }
 
 func TestFieldVulkanRunsAPartOfASplitModel(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	for _, tc := range []struct {
 		head, worker string
 		lends        cluster.Size
@@ -176,6 +183,7 @@ func TestFieldVulkanRunsAPartOfASplitModel(t *testing.T) {
 }
 
 func TestFieldVulkanReportsWhatTheSimulatedGPUDoes(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	withVulkan := ollamaOn(t, "gpu")
 	backend := buildSimulatedGPU(t)
 	folder := t.TempDir()

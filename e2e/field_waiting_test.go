@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const (
@@ -28,6 +29,7 @@ const (
 // The clients ask through a proxy that gives up after a silence. Words in their prompts make the engine slow: see slowEngine.
 // The model busy has one slot, which the test takes at first.
 func TestFieldWaitingClientsStay(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	roomy, busy := fakeMember(t, "roomy", "m"), fakeMember(t, "busy", "busy")
 	engine, busyEngine := newSlowEngine(t, roomy.engine), newSlowEngine(t, busy.engine)

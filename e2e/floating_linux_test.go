@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const floatingIP = "10.11.43.50"
@@ -22,6 +24,7 @@ type floating struct {
 
 // TestTheGuideForAFloatingAddress gives Debian's keepalived the files of docs/network.md.
 func TestTheGuideForAFloatingAddress(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	f := &floating{office: newExposedPair(t, "device")}
 	f.holder, f.other = f.computers["studio"], f.computers["tower"]

@@ -9,11 +9,13 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestANodeThatFreezesForSomeSecondsKeepsItsResponses stops a node's process, as if the machine swapped or was suspended. Its kernel still
 // accepts data.
 func TestANodeThatFreezesForSomeSecondsKeepsItsResponses(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	const still = 5 * time.Second
 	patient := configured(t, "gateway: {stall: {floor: 1m, ceiling: 2m}}\n") // so that only the nodes judge each other

@@ -8,9 +8,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	needsRoot(t)
 	a, b := realMember(t, "a"), realMember(t, "b")
@@ -84,6 +87,7 @@ func TestAFullDiskDuringATransferGivesOneErrorAndKeepsTheReceivedBytes(t *testin
 // TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart fills the disk of a node's data directory, has the others
 // elect, and starts the node again.
 func TestANodeWithAFullDiskStillServesAfterAnElectionAndARestart(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	needsRoot(t)
 	a, b, c := fakeMember(t, "a", "m"), fakeMember(t, "b", "m"), fakeMember(t, "c", "m")

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // step is a command in a guide with the output that the guide shows, or settings for a machine.
@@ -181,6 +183,7 @@ func (r *reader) follow(guide []step) {
 }
 
 func TestAGuideMustShowWhatACommandPrints(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	const output = "3 nodes, 3 up\n\nNAME  DISK\nmini  1.5 TB\n"
 	for _, c := range []struct {
 		shows   string

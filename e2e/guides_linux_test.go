@@ -15,6 +15,8 @@ import (
 
 	"github.com/tidwall/gjson"
 	"golang.org/x/sys/unix"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // office is three computers with systemd and a real Ollama, and a user who follows the guides on them.
@@ -123,6 +125,7 @@ func (o *office) upgrade(name, asked string) {
 
 // TestTheGuides does what the guides say, line by line. The computers begin with previousRelease, and are upgraded.
 func TestTheGuides(t *testing.T) {
+	testenv.Tier(t, "releases")
 	t.Parallel()
 	o := newOffice(t)
 	old, err := buildRelease(previousRelease)
@@ -168,6 +171,7 @@ func TestTheGuides(t *testing.T) {
 }
 
 func TestTheGuideForMachinesInOtherPlaces(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	o := &office{home: newHome(t), computers: map[string]*computer{}}
@@ -186,6 +190,7 @@ func TestTheGuideForMachinesInOtherPlaces(t *testing.T) {
 
 // TestTheGuideForTakingOverOllamasPort begins with a service on the default ports, beside an Ollama that is a service too.
 func TestTheGuideForTakingOverOllamasPort(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("studio", 1)

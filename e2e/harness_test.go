@@ -67,7 +67,7 @@ func atOnce(t *testing.T, tests map[string]func(t *testing.T)) {
 
 func TestMain(m *testing.M) {
 	flag.Parse()
-	if !testenv.RunsLong() && flag.Lookup("test.list").Value.String() == "" {
+	if !testenv.IsChosen() && flag.Lookup("test.list").Value.String() == "" {
 		fmt.Println("`make test` and `make test-all` run these tests, and -run chooses some")
 		return
 	}

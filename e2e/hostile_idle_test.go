@@ -90,6 +90,7 @@ func hasEnded(t *testing.T, conn *net.TCPConn) (ended bool) {
 const halfAHeader = "POST /api/generate HTTP/1.1\r\nHost: loc"
 
 func TestTenThousandConnectionsThatSendNothingKeepNobodyOut(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	const many = 10_000
 	m := nodeWithTimeouts(t, "header: 1h") // so that no timeout makes room for the real client
 	before, memory := goroutines(t, m.url), resident(t, m.program)
@@ -115,6 +116,7 @@ func TestTenThousandConnectionsThatSendNothingKeepNobodyOut(t *testing.T) {
 }
 
 func TestConnectionsThatSendNoHeaderAreClosed(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	const many = 200
 	m := nodeWithTimeouts(t, "header: 10s, read: 1h, write: 1h, idle: 1h")

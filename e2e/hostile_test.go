@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/process"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // configured writes a configuration file with the given lines, for a node that looks for no others on the network.
@@ -81,6 +83,7 @@ func goroutines(t *testing.T, url string) float64 {
 
 // The node responds while it is still reading the body. A mutex in net/http then waits, which would stop a simulation's clock.
 func TestAnUnknownRouteIsRefusedAlthoughHalfOfItsBodyIsMissing(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-url", startFake(t), "--config", configured(t, "gateway: {timeouts: {read: 1s}}\n"))
 	began := time.Now()
@@ -123,6 +126,7 @@ func startSlowClients(t *testing.T, m *member) {
 }
 
 func TestClientsThatReadOneByteASecondHoldUpNobody(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	m := nodeWithTimeouts(t, "write: 1h")
 	startSlowClients(t, m)
@@ -141,6 +145,7 @@ func TestClientsThatReadOneByteASecondHoldUpNobody(t *testing.T) {
 }
 
 func TestClientsThatReadOneByteASecondAreLetGo(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	m := nodeWithTimeouts(t, "write: 3s")
 	before, memory := goroutines(t, m.url), resident(t, m.program)
@@ -162,6 +167,7 @@ func TestClientsThatReadOneByteASecondAreLetGo(t *testing.T) {
 
 // Without OllamaMax, an Ollama stops answering after about 50 of these clients.
 func TestClientsThatLeaveDoNotHangAnOllama(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	_, url := startReadyNode(t, "--engine-url", startOllama(t))
 	create(t, url, "m", filepath.Join(engineDir(t), "noise.gguf"))

@@ -12,10 +12,13 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestFiguresOfIdleNodes prints the table that `make bench` puts into the manual.
 func TestFiguresOfIdleNodes(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := newExposedCluster(t, "a", "b", "c")
 	ollamas := map[*member]*program{}

@@ -13,10 +13,13 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheImageWithTheComposeFile follows docs/containers.md.
 func TestTheImageWithTheComposeFile(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dir, h := released(t), newHome(t, "studio", "tower")
 	var ours unpacked
@@ -149,6 +152,7 @@ func (h *home) compose(m *machine, file string, ours unpacked, variable string) 
 
 // TestThePodsOfTheManifestFormOneCluster follows the chart's README, and then does what Kubernetes does to pods.
 func TestThePodsOfTheManifestFormOneCluster(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dir := released(t)
 	k := newKubernetes(t, unpackImage(t, filepath.Join(dir, "ollamamax-linux-"+runtime.GOARCH+".image.tar")))

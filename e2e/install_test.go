@@ -12,12 +12,14 @@ import (
 
 	"github.com/google/go-cmp/cmp"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/install"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registry"
 )
 
 func TestModelReachesAnotherOllamaWholeAndLeavesNothingElse(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	for way, take := range map[string]func(*held, *testing.T, *beside, string, string){
 		"from the folder": (*held).fromFolder,
@@ -88,6 +90,7 @@ func keys(m map[string]string) func(func(string) bool) {
 func quietly([]byte) error { return nil }
 
 func TestANewVersionReplacesTheOldOneAndItsBlobs(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	source := newHeld()
 	a, b := startBeside(t, source), startBeside(t, source)
@@ -123,6 +126,7 @@ func TestANewVersionReplacesTheOldOneAndItsBlobs(t *testing.T) {
 }
 
 func TestTemporaryNamesAreDeletedAfterACrashAndTheirModelsStay(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	source := newHeld()
 	b := startBeside(t, source)
@@ -145,6 +149,7 @@ func TestTemporaryNamesAreDeletedAfterACrashAndTheirModelsStay(t *testing.T) {
 }
 
 func TestAnInterruptedPullResumesWhereItStopped(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	for _, how := range []string{"the caller leaves", "Ollama is killed"} {
 		t.Run(how, func(t *testing.T) {
@@ -214,6 +219,7 @@ func TestAnInterruptedPullResumesWhereItStopped(t *testing.T) {
 }
 
 func TestModelThatNobodyHoldsIsOneClearErrorAtOnce(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	source := newHeld()
 	a, b := startBeside(t, source), startBeside(t, source)

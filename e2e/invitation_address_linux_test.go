@@ -3,10 +3,13 @@ package e2e
 import (
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestAnInvitationHasTheClustersNameOnlyIfTheAdminChoosesIt invites users with the command, and in a browser on the node's LAN.
 func TestAnInvitationHasTheClustersNameOnlyIfTheAdminChoosesIt(t *testing.T) {
+	testenv.Tier(t, "browser")
 	chromium, npm := browser(t), newNPMClients(t)
 	h := newHome(t, "desk", "laptop")
 	desk, laptop := h.machines["desk"], h.machines["laptop"]

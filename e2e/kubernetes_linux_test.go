@@ -13,12 +13,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // TestRealKubernetes follows the chart's README in a private Kubernetes. Each subtest has its own namespace, and can run alone.
 func TestRealKubernetes(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	k := newPrivateKubernetes(t)
 	t.Run("PreviousChart", k.upgradesThePreviousChart)
 	t.Run("OwnClaim", k.runsWithTheUsualValues)

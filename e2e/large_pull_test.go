@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/blob"
 )
 
@@ -21,6 +22,7 @@ func largeBlobs(t *testing.T, m *member) []string {
 }
 
 func TestALargePullContinuesAfterTheNodeIsKilled(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	const size, connections = 200e6, 3
 	registry, a := newCDN(t, size, 10e6), memberWithDefaultFolder(t, "a")
@@ -46,6 +48,7 @@ func TestALargePullContinuesAfterTheNodeIsKilled(t *testing.T) {
 }
 
 func TestAWrongLargeBlobIsAnErrorAndLeavesNothingInOllamasFolder(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	registry, a := newCDN(t, 100e6, 0), memberWithDefaultFolder(t, "a")
 	formWithMirror(t, a, registry)
@@ -63,6 +66,7 @@ func TestAWrongLargeBlobIsAnErrorAndLeavesNothingInOllamasFolder(t *testing.T) {
 
 // Ollama's folder is on another disk, so Ollama pulls the model by itself then.
 func TestADiskThatFillsUpDuringALargeDownloadIsReported(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	needsRoot(t)
 	registry, a := newCDN(t, 200e6, 10e6), realMember(t, "a")

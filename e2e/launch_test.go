@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // standInForClaude asks as Claude Code does: with Anthropic's SDK, which reads the variables that `ollama launch` sets.
@@ -20,6 +22,7 @@ new Anthropic({ apiKey: null, maxRetries: 0 }).messages
 `
 
 func TestOllamaLaunchSignsInWithAKeyInTheAddress(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	m := closedMember(t, "a")
 	settings := filepath.Join(t.TempDir(), "config.yaml")

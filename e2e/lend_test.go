@@ -84,6 +84,7 @@ func writer(t *testing.T, model string, args ...string) func(tokens int) string 
 }
 
 func TestAModelInLentMemoryGeneratesTheSameTextAsOnOneMachine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	model := filepath.Join(engineDir(t), "noise.gguf")
 	whole := writer(t, model)(40)
@@ -127,6 +128,7 @@ func official(t *testing.T) string {
 }
 
 func TestAnOfficialOllamaCanBeTheHeadNodeWithTheLlamaServerOfARelease(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	ollama, folder, loan := official(t), t.TempDir(), lentMemory(t)
 	if _, _, err := lend.HeadOllama(t.Context(), ollama, folder, loan); err == nil || !strings.Contains(err.Error(), "RPC not supported in this build") {
 		t.Errorf("without a release: %v", err)

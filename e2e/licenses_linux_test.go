@@ -11,6 +11,7 @@ import (
 )
 
 func TestEveryPackageHasTheLicencesOfWhatItsBinaryLinks(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	const file, docs = "THIRD_PARTY_LICENSES.txt", "usr/share/doc/ollamamax"
 	name, dir := filepath.Join(released(t), "ollamamax-linux-amd64.image.tar"), t.TempDir()

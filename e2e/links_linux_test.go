@@ -152,6 +152,7 @@ func measuredLinks(t *testing.T, m *member) []api.Link {
 }
 
 func TestPromptsHavePriorityOverACopyOnASlowLink(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	here, _ := copyOver(t, longLine{mbit: 2, trip: 40 * time.Millisecond}, 30e6)
 	took := promptTimes(t, here, 5*time.Second)
@@ -165,6 +166,7 @@ func TestPromptsHavePriorityOverACopyOnASlowLink(t *testing.T) {
 
 // With OLLAMAMAX_BINARY it gives the figures of another build.
 func TestFiguresOfACopyOverALongLine(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	const trip, lasting = 40 * time.Millisecond, 12 * time.Second
 	for name, l := range map[string]longLine{
@@ -187,6 +189,7 @@ func TestFiguresOfACopyOverALongLine(t *testing.T) {
 }
 
 func TestFiguresOfACopyOverACable(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	for _, mbit := range []int{1000, 0} {
 		t.Run(fmt.Sprint(mbit), func(t *testing.T) {

@@ -15,6 +15,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // filesIn returns the names of the files in a folder.
@@ -45,6 +46,7 @@ func saidBy(t *testing.T, m *member, model string, header ...string) (text, node
 }
 
 func TestALlamaServerIsGivenAModelThatAnOllamaHolds(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a := realMember(t, "a")
 	form(t, a)
@@ -169,6 +171,7 @@ func router(t *testing.T) string {
 }
 
 func TestALlamaServerIsGivenModelsWhileItAnswers(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a := realMember(t, "a")
 	form(t, a)

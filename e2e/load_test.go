@@ -13,6 +13,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // load sends requests at a fixed rate, without waiting for responses. It leaves requests out while more than four seconds' worth are
@@ -160,6 +162,7 @@ func figures(t *testing.T) {
 }
 
 func TestFiguresOfStreamsThroughARemoteNode(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := form(t, fakeMember(t, "a"), fakeMember(t, "b", "m"))
 	const streams, clients, tokens = 18_000, 64, 64

@@ -7,6 +7,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/fault/health"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // loseUnderLoad kills a node under load. If the others notice the death late, the machine may have paused. So it tries twice more: one late
@@ -65,6 +66,7 @@ func loseOneUnderLoad(t *testing.T, c testCluster, victim *member, l *load) (not
 }
 
 func TestFiguresOfLosingANodeUnderLoad(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	const rate = 200
 	for _, which := range []string{"follower", "leader"} {
@@ -82,6 +84,7 @@ func TestFiguresOfLosingANodeUnderLoad(t *testing.T) {
 }
 
 func TestLosingANodeWithRealEnginesLosesNothingThatHadNotBegun(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	besideOthers(t)
 	c := testCluster{realMember(t, "a"), realMember(t, "b"), realMember(t, "c")}
 	for _, m := range c { // each keeps the model, and none is frozen: three engines on one machine have each other wait

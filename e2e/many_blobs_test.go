@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -16,6 +17,7 @@ import (
 // second node gets two such models. An Ollama without MLX refuses an MLX model, so the manifests name another runner. Ollama transfers them
 // in the same way.
 func TestFiguresOfAModelOfManyBlobs(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	for name, newMember := range map[string]func(*testing.T, string) *member{
 		"default folder":    memberWithDefaultFolder,

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
@@ -31,6 +32,7 @@ func manifestOnly(t *testing.T, dir, name string, size int64) {
 }
 
 func TestAnImpossibleModelOperationGivesOneClearErrorAndLosesNothing(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	far := t.TempDir()
 	manifestOnly(t, far, "huge", 7e12)

@@ -17,6 +17,7 @@ import (
 	"github.com/google/go-cmp/cmp"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/folder"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
@@ -47,6 +48,7 @@ func heldBy(t *testing.T, m *member, model string) map[string]string {
 }
 
 func TestAModelOfOneNodeReachesThreeRealOllamas(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
 	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))
 	file := large(t)
@@ -134,6 +136,7 @@ func runOllama(t *testing.T, m *member, args ...string) (string, error) {
 }
 
 func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
+	testenv.Tier(t, "short", "figures")
 	t.Parallel()
 	registry, mirror, model := upstreamOf(t, "far:v1", "noise.gguf")
 	members := []*member{realMember(t, "a"), realMember(t, "b"), realMember(t, "c")}
@@ -192,6 +195,7 @@ func TestSmokeTheRegistryIsAskedForAModelOnce(t *testing.T) {
 }
 
 func TestTheLastOfTwoMachinesPullsCreatesAndCopies(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	_, mirror, _ := upstreamOf(t, "far:v1", "noise.gguf")
 	members := []*member{realMember(t, "a"), realMember(t, "b")}
@@ -223,6 +227,7 @@ func TestTheLastOfTwoMachinesPullsCreatesAndCopies(t *testing.T) {
 }
 
 func TestDesiredReplicasAreRestoredAndSurplusOnesRemoved(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))
 	create(t, c[0].url, "m", filepath.Join(engineDir(t), "noise.gguf"))
@@ -274,6 +279,7 @@ func TestDesiredReplicasAreRestoredAndSurplusOnesRemoved(t *testing.T) {
 }
 
 func TestARestartCopiesNothing(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	members := []*member{realMember(t, "a"), realMember(t, "b"), realMember(t, "c")}
 	for _, m := range members {

@@ -5,9 +5,11 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestAPromptIsAnsweredWhileALaptopMoves(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	c := newInternet(t, site{"rented", noNAT}, site{"laptop", noNAT})
 	rented, laptop := c.members[0], c.members[1]

@@ -13,10 +13,12 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestAHomeAnOfficeAndARentedMachineFormOneCluster begins at home, and has no setting for NAT.
 func TestAHomeAnOfficeAndARentedMachineFormOneCluster(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newInternet(t, site{"house", portRestricted}, site{"rented", noNAT}, site{"office", symmetric}, site{"cottage", portRestricted})
 	house, rented, office, cottage := c.members[0], c.members[1], c.members[2], c.members[3]
@@ -64,6 +66,7 @@ func TestAHomeAnOfficeAndARentedMachineFormOneCluster(t *testing.T) {
 }
 
 func TestAPunchedPathOutlastsAMachineThatSwaps(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newInternet(t, site{"rented", noNAT}, site{"house", portRestricted}, site{"cottage", portRestricted})
 	house, cottage := c.members[1], c.members[2]
@@ -88,6 +91,7 @@ func TestAPunchedPathOutlastsAMachineThatSwaps(t *testing.T) {
 
 // TestARouterOpensAPortOnlyWhenAsked has two houses, and no machine with a public address.
 func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	with := func(protocols string) func(t *testing.T) {
 		return func(t *testing.T) {
@@ -126,6 +130,7 @@ func TestARouterOpensAPortOnlyWhenAsked(t *testing.T) {
 
 // TestSTUNPutsThePublicAddressIntoTheToken has a machine that does not see its own public address, as in many data centres.
 func TestSTUNPutsThePublicAddressIntoTheToken(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newInternet(t, site{"rented", natKind{"dnat ip to HOST", "masquerade"}}, site{"house", portRestricted}, site{"stun", noNAT})
 	rented, house, server := c.members[0], c.members[1], c.members[2]
@@ -142,6 +147,7 @@ func TestSTUNPutsThePublicAddressIntoTheToken(t *testing.T) {
 
 // TestFiguresOfNATs has one reachable member and NATs of each kind. Then it pulls cables.
 func TestFiguresOfNATs(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	sites := []site{
 		{"rented", noNAT},
@@ -234,6 +240,7 @@ func TestFiguresOfNATs(t *testing.T) {
 
 // Over TCP, as in a VPN, a response simply waits until the line is back.
 func TestFiguresOfAnOutageOnAPunchedPath(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := newInternet(t, site{"rented", noNAT}, site{"house", portRestricted}, site{"office", portRestricted})
 	house, office := c.members[1], c.members[2]
@@ -258,6 +265,7 @@ func TestFiguresOfAnOutageOnAPunchedPath(t *testing.T) {
 
 // TestFiguresOfACopyThroughARelay has real Ollamas. The house has two machines, and the rented one does not see its public address.
 func TestFiguresOfACopyThroughARelay(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := newInternet(t, site{"house", symmetric}, site{"attic", noNAT}, site{"rented", natKind{"dnat ip to HOST", "masquerade"}}, site{"office", symmetric})
 	house, attic, rented, office := c.members[0], c.members[1], c.members[2], c.members[3]

@@ -16,11 +16,14 @@ import (
 
 	"github.com/tidwall/gjson"
 	"golang.org/x/sync/errgroup"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestARealOllamaThatIsOnlySlowAnswersEverybody repeats tests of internal/clustertest/ordinary with a real Ollama and the built program.
 // The engine alone would answer all these requests, so the node must too.
 func TestARealOllamaThatIsOnlySlowAnswersEverybody(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	tests := map[string]func(t *testing.T){}
 	for promise, live := range map[string]func(engine *slowDisk, entry string) error{

@@ -120,8 +120,10 @@ func (c *computer) opensOllamasHome() {
 func (c *computer) givesOllamaTheUsualModes() {
 	const dir = "/etc/systemd/system/ollama.service.d"
 	c.root("mkdir -p " + dir + `; printf '[Service]\nUMask=022\n' >` + dir + "/umask.conf")
-	c.root("systemctl daemon-reload; systemctl reset-failed ollama; systemctl restart ollama")
+
+	// A starting Ollama deletes its empty folders, which would fail a chmod at that moment.
 	c.root("chmod 755 ~ollama/.ollama && chmod -R go+rX ~ollama/.ollama/models")
+	c.root("systemctl daemon-reload; systemctl reset-failed ollama; systemctl restart ollama")
 	c.loadsAnew("with the usual umask")
 }
 

@@ -74,6 +74,7 @@ func knowsItsVersion(t *testing.T, said string) {
 }
 
 func TestThePackagesWorkOutsideTheCheckout(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	released(t)
 	const name = "../dist/ollamamax-linux-amd64"

@@ -15,12 +15,14 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/datadir"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/tidwall/gjson"
 )
 
 // TestAccessAndSettingsOnThePage manages users, keys, engines and backups in a real browser, and then looks with each lesser role.
 // With OLLAMAMAX_SHOTS=DIR it saves a picture of everything that it checks.
 func TestAccessAndSettingsOnThePage(t *testing.T) {
+	testenv.Tier(t, "browser", "figures")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	const hostile = "<img/src=x/onerror=alert(1)>"
@@ -67,6 +69,7 @@ func usedEarlier(t *testing.T, m *member, daysAgo int, tokens int64) {
 
 // TestChangedRightsApplyOnAnotherNode sees each change at another node than the one that made it.
 func TestChangedRightsApplyOnAnotherNode(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b := tuned(t, "a", "", "-model", "m"), tuned(t, "b", "", "-model", "m")
 	form(t, a, b)

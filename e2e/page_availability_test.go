@@ -3,10 +3,13 @@ package e2e
 import (
 	"strconv"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The script takes tower, the voter, out of service in one way after the other. With OLLAMAMAX_SHOTS=DIR it saves the views.
 func TestTheViewsOfModelsAndNodesAgreeWithTheCluster(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 
 	// No registry responds, and no copy ends before the test does.

@@ -7,10 +7,13 @@ import (
 	"regexp"
 	"slices"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The web UI of previousRelease stores the chats. The node keeps its address, and the browser its profile.
 func TestStoredChatsStayWithTheirOwners(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	b, studio := newChatBrowser(t), fakeMember(t, "studio", "story")
 	studio.executable = releaseProgram(t, previousRelease)
@@ -28,6 +31,7 @@ func TestStoredChatsStayWithTheirOwners(t *testing.T) {
 
 // 0.10.0 had no accounts, and stored chats under the cluster's ID, which a join changes.
 func TestTheChatsOfRelease0100StayWithTheirOwners(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	b, studio := newChatBrowser(t), fakeMember(t, "studio", "story")
 	folder := filepath.Join(releases, "5489397")

@@ -5,11 +5,14 @@ import (
 	"os/exec"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheChatKeepsItsRules runs three tables in a real browser: the chat shows what the model wrote, the model gets what the chat
 // shows, and tabs agree.
 func TestTheChatKeepsItsRules(t *testing.T) {
+	testenv.Tier(t, "browser")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	studio, engine, keys := scriptedChatNode(t)

@@ -13,11 +13,13 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheChat uses the chat in a real browser, beside two real nodes that do not listen on the network. The script writes the responses
 // of the engine itself, so it decides when each word comes.
 func TestTheChat(t *testing.T) {
+	testenv.Tier(t, "browser", "ci")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	studio, script, keys := scriptedChatNode(t)
@@ -43,6 +45,7 @@ func TestTheChat(t *testing.T) {
 
 // TestTheChatLosesNoText tries a table of actions at a table of moments, in a real browser.
 func TestTheChatLosesNoText(t *testing.T) {
+	testenv.Tier(t, "browser")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	studio, script, keys := scriptedChatNode(t)

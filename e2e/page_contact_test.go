@@ -5,11 +5,14 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheWebUIFailsOverToALaterNodeAndNeverShowsOldDataAsCurrent opens the UI before the second node exists, and then unplugs one node
 // after the other. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestTheWebUIFailsOverToALaterNodeAndNeverShowsOldDataAsCurrent(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	h := newHome(t, "mini", "studio", "phone")

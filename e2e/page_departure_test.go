@@ -3,10 +3,13 @@ package e2e
 import (
 	"path/filepath"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // With OLLAMAMAX_SHOTS=DIR the test saves the dialogs.
 func TestTheWebUIDrainsAndRemovesANodeWithOnlyReplicas(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	for _, verb := range []string{"Drain", "Remove"} {
 		t.Run(verb, func(t *testing.T) {

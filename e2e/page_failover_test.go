@@ -1,8 +1,13 @@
 package e2e
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
+)
 
 func TestTheOverviewOffersFailover(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 
 	// The default of the harness sets models.replicas to 1, which rules out the offer.

@@ -6,10 +6,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The node studio has a real Ollama, and closet lacks its model. With OLLAMAMAX_SHOTS=DIR the test saves what the browser shows.
 func TestEachGainOnTheOverviewLeadsToItsRequests(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	ollama := smallWindowOllama(t)

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // simulatedGPU is an NVIDIA GPU. Its sizes are MiB, as nvidia-smi prints them.
@@ -39,6 +40,7 @@ func simulatedHardware(t *testing.T, ram int, gpus ...simulatedGPU) []string {
 // TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU looks at a PC on which a game takes most of the VRAM, beside a node of the previous release
 // with two GPUs. Its script then invents other kinds of machine. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestTheWebUIShowsGPUsAndWarnsOfAModelOnTheCPU(t *testing.T) {
+	testenv.Tier(t, "browser")
 	if runtime.GOOS != "linux" {
 		t.Skip("simulates Linux's /proc/meminfo")
 	}

@@ -7,11 +7,14 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheWebUIExplainsRolesMistakesAndEndedSessions runs the table of cases in mistakes.mjs. OLLAMAMAX_CASES=REGEXP chooses some,
 // and OLLAMAMAX_SHOTS=DIR saves pictures.
 func TestTheWebUIExplainsRolesMistakesAndEndedSessions(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	studio := tuned(t, "studio", "", "-model", "story", "-model", "llama3.2:3b")

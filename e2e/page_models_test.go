@@ -9,11 +9,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // TestModelsAreMaintainedInTheWebUI starts with an empty cluster of three nodes. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestModelsAreMaintainedInTheWebUI(t *testing.T) {
+	testenv.Tier(t, "browser")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	registry := registrytest.New(t.TempDir())

@@ -5,10 +5,13 @@ import (
 	"os/exec"
 	"regexp"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The script invents the feed, so the node only serves the files and the session.
 func TestTheOverviewIsCalmAtNightAndWarnsOfFaults(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	nas := fakeMember(t, "nas", "small")
 	form(t, nas)
@@ -17,6 +20,7 @@ func TestTheOverviewIsCalmAtNightAndWarnsOfFaults(t *testing.T) {
 }
 
 func TestTheWebUIOfASingleNodeHidesWhatNeedsTwo(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	studio := fakeMember(t, "studio", "story")
 
@@ -34,6 +38,7 @@ func TestTheWebUIOfASingleNodeHidesWhatNeedsTwo(t *testing.T) {
 
 // With OLLAMAMAX_SHOTS=DIR the test saves each view.
 func TestEveryViewSuitsAPhoneAndAWideScreenInBothThemes(t *testing.T) {
+	testenv.Tier(t, "browser", "figures")
 	t.Parallel()
 	studio, tower := fakeMember(t, "studio", "story"), fakeMember(t, "tower", "story")
 	studio.models = `mirror: "` + registryWithAGiant(t) + `"`

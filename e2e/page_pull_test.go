@@ -8,11 +8,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // TestTheWebUISaysWhyAPullHasFailed pulls from a registry that sends wrong bytes. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestTheWebUISaysWhyAPullHasFailed(t *testing.T) {
+	testenv.Tier(t, "browser")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	registry := registrytest.New(t.TempDir())

@@ -12,11 +12,13 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheRequestsViewSaysWhyARequestWasSlow uses the list, the charts and a node's logs in a real browser. The node studio has half of
 // its model on the CPU, and closet keeps no history. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestTheRequestsViewSaysWhyARequestWasSlow(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	engine := httptest.NewServer(enginetest.New(enginetest.Config{

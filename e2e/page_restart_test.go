@@ -6,10 +6,13 @@ import (
 	"regexp"
 	"strconv"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // A node on localhost still responds after the session has ended, but leaves out what only an admin may see.
 func TestTheWebUISaysThatARestartEndedItsSession(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	m := fakeMember(t, "studio", "story")

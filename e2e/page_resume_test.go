@@ -6,11 +6,14 @@ import (
 	"strconv"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheChatNeverRepeatsText kills the entry node in the middle of a response, with a real Ollama's open and closed template.
 // The API key has no request to spare.
 func TestTheChatNeverRepeatsText(t *testing.T) {
+	testenv.Tier(t, "browser")
 	besideOthers(t)
 	chromium, npm, ollama := browser(t), newNPMClients(t), scriptedOllama(t, newest(t))
 	for _, f := range families[:2] {

@@ -7,11 +7,14 @@ import (
 	"os"
 	"os/exec"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestSettingsAndANodesPageChangeWhatTheNodeUses uses each type of control in a real browser, and reads the result from the
 // configuration of another node. With OLLAMAMAX_SHOTS=DIR it saves a picture of everything that it checks.
 func TestSettingsAndANodesPageChangeWhatTheNodeUses(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	studio := tuned(t, "studio", "schedule: {availability: {not_during: ['Sun 03:00-03:01']}}\n", "-model", "story")

@@ -4,10 +4,13 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestUsersTakeTurnsInOneBrowser accepts invitations and signs out on a phone, also while the node that serves the page is unplugged.
 func TestUsersTakeTurnsInOneBrowser(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	h := newHome(t, "mini", "studio", "phone")

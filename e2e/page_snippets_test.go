@@ -6,11 +6,14 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheWebUIsSnippetsWorkFromAnotherMachine reads them at 127.0.0.1, before and after the node is exposed, and uses them on a laptop.
 // With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestTheWebUIsSnippetsWorkFromAnotherMachine(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	h := newHome(t, "studio", "laptop")

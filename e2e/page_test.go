@@ -36,6 +36,7 @@ func readableStory(t *testing.T) string {
 
 // TestThePage uses the web UI of three real nodes in a real browser.
 func TestThePage(t *testing.T) {
+	testenv.Tier(t, "browser", "figures")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	_, mirror, _ := upstreamOf(t, "deep", "sentence.gguf")
@@ -114,6 +115,7 @@ func homeWithPhone(t *testing.T, chromium string, startEngine func(*home, *machi
 // TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower uses the web UI on a phone, which has a network namespace of its own and
 // a user's API key. First mini, which serves the page, is unplugged during a response, and then the phone is offline during another one.
 func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) {
+	testenv.Tier(t, "browser", "ci", "figures")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	h, phone := homeWithPhone(t, chromium, func(h *home, m *machine) {
@@ -144,6 +146,7 @@ func TestAResponseIsResumedWhenTheNodeThatServesThePageLosesPower(t *testing.T) 
 
 // TestRecordAFailover records failover.gif with OLLAMAMAX_PICTURES=DIR. The Ollamas are real, and their test model always tells one story.
 func TestRecordAFailover(t *testing.T) {
+	testenv.Tier(t, "browser")
 	dir := os.Getenv("OLLAMAMAX_PICTURES")
 	if dir == "" {
 		t.Skip("only records a picture: set OLLAMAMAX_PICTURES=DIR")
@@ -234,6 +237,7 @@ func difference(a, b *image.Paletted) (r image.Rectangle) {
 
 // TestThePageHandlesAHundredNodesAndHostileNames sends the web UI the data of an invented cluster.
 func TestThePageHandlesAHundredNodesAndHostileNames(t *testing.T) {
+	testenv.Tier(t, "browser", "figures")
 	besideOthers(t)
 	chromium, npm := browser(t), newNPMClients(t)
 	m := fakeMember(t, "a", "m")

@@ -13,6 +13,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -133,6 +134,7 @@ func typeTheDoctorsCommandForOneModel(t *testing.T, m *member) {
 // TestModelsAndRequestsOnAPageBehindAProxy uses the web UI under another name and a path, in a real browser behind a real nginx. One of its
 // two machines had models before it had OllamaMax. With OLLAMAMAX_SHOTS=DIR it saves what the browser shows.
 func TestModelsAndRequestsOnAPageBehindAProxy(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	mirror := registryWithAGiant(t)

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // twoOnASlowNetwork forms a cluster of two machines whose only network has the given rate.
@@ -65,6 +66,7 @@ func stayAlive(t *testing.T, a, b *member, d time.Duration) {
 }
 
 func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c, a, b := twoOnASlowNetwork(t, "5mbit")
 	resp, err := client.Post(a.url+"/api/generate", "application/json", strings.NewReader(`{"model":"right","prompt":"x","options":{"num_predict":700}}`))
@@ -101,6 +103,7 @@ func TestAllTrafficMovesToABetterNetwork(t *testing.T) {
 }
 
 func TestTwoSlowNetworksCauseNoFlappingAndNoSuspects(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c, a, b := twoOnASlowNetwork(t, "1mbit")
 	c.addCable(a, b, "1mbit")
@@ -119,6 +122,7 @@ func TestTwoSlowNetworksCauseNoFlappingAndNoSuspects(t *testing.T) {
 }
 
 func TestANetworkWithOnlyIPv6NeedsNoSettings(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	h := newHome(t, "studio", "tower")
 	studio, tower := h.machines["studio"], h.machines["tower"]

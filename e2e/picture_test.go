@@ -17,11 +17,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestScreenshots takes the manual's screenshots with OLLAMAMAX_PICTURES=DIR. The nodes and the web UI are real. The GPUs are simulated,
 // and the engines are fakes with the names and sizes of popular models, because the real test models are too small to be seen.
 func TestScreenshots(t *testing.T) {
+	testenv.Tier(t, "browser")
 	dir := os.Getenv("OLLAMAMAX_PICTURES")
 	if dir == "" {
 		t.Skip("takes five minutes, and only takes screenshots: set OLLAMAMAX_PICTURES=DIR")

@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // steadyClient opens a connection to port 11434 every 100 ms, for a prompt or the list of models. It is a service, so that it can begin at boot.
@@ -78,6 +80,7 @@ func (c *computer) beginStream() *program {
 
 // The times are judged only by `make figures`.
 func TestLosingTheNodeLeavesOllamaOnItsPort(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	c := newPortOwner(t)
 	c.must(exec.Command("install", "-m", "644", filepath.Join(engineDir(t), "noise.gguf"), c.tree+"/opt"))
@@ -135,6 +138,7 @@ func TestLosingTheNodeLeavesOllamaOnItsPort(t *testing.T) {
 }
 
 func TestAResponseOnTheTakenPortSurvivesItsOllama(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newPortOwner(t)
 	tower := c.home.newComputer("tower", 3)
@@ -166,6 +170,7 @@ func TestAResponseOnTheTakenPortSurvivesItsOllama(t *testing.T) {
 }
 
 func TestAnUpgradeConvertsTheTakeoverOfRelease070(t *testing.T) {
+	testenv.Tier(t, "releases", "figures")
 	t.Parallel()
 	c := newPortOwner(t)
 	c.must(exec.Command("cp", filepath.Join(releases, "3b2fc5e", "takeover.tar.gz"), c.tree+"/opt"))
@@ -223,6 +228,7 @@ exec /usr/bin/systemctl "$@"
 }
 
 func TestFiguresOfTheTakenPortBesideOllamaAlone(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := newPortOwner(t)
 	c.addSteadyClient()

@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // portOwner is a computer with Ollama's service, and a second machine on its network.
@@ -105,6 +107,7 @@ func (c portOwner) tokensRead() (int64, string) {
 }
 
 func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
 	c := newPortOwner(t)
 	c.must(exec.Command("install", "-m", "644", testModel(t, "-model", "noise", "-layers", "1", "-width", "64", "-context", "32768"), c.tree+"/opt/long.gguf"))
@@ -196,6 +199,7 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 }
 
 func TestOllamaKeepsItsPortWhenTakingItFails(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newPortOwner(t)
 	const take = "/home/alice/ollamamax install --take-port"
@@ -280,6 +284,7 @@ exec /usr/bin/${0##*/} "$@"
 
 // TestRealOpenWebUIOnOllamasPort has one Open WebUI on another machine chat before, during and after a take-over.
 func TestRealOpenWebUIOnOllamasPort(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	c := newPortOwner(t)
 	c.editOllama("OLLAMA_HOST=0.0.0.0")

@@ -5,6 +5,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // appScript imitates Ollama's desktop app, which starts its server again a second after each end.
@@ -34,6 +36,7 @@ func awaitOutput(t *testing.T, types func(string) (string, error), command strin
 }
 
 func TestServeTakesThePortOfADesktopAppAndGivesItBack(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	h := newHome(t, "pc")
 	pc := h.machines["pc"]
@@ -88,6 +91,7 @@ func TestServeTakesThePortOfADesktopAppAndGivesItBack(t *testing.T) {
 }
 
 func TestInstallTakesThePortOfAnOllamaThatTheUserHasMoved(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newPortOwner(t)
 	asRoot := func(command string) (string, error) { return c.run("root", command) }
@@ -131,6 +135,7 @@ func TestInstallTakesThePortOfAnOllamaThatTheUserHasMoved(t *testing.T) {
 }
 
 func TestRealDockerBehindPort11434(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	dockerParts(t)
 	downloads := t.TempDir()
 	packOllama(t, downloads+"/ollama.tar")

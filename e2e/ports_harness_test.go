@@ -6,6 +6,8 @@ import (
 	"sync"
 	"syscall"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The tests' ports are below the ephemeral ranges of Linux and macOS, so neither an outgoing connection nor a listener on port 0 takes one.
@@ -77,6 +79,7 @@ func canBind(kind, port int) bool {
 }
 
 func TestSmokeTwoRunsOfTheTestsNeverGetTheSamePort(t *testing.T) {
+	testenv.Tier(t, "short")
 	other := portBlocks{next: firstPort}
 	t.Cleanup(func() {
 		for _, claim := range other.claims {

@@ -8,6 +8,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // engineHas reports whether a member's own engine says that it keeps a model loaded for ever. It also returns the engine's process.
@@ -41,6 +43,7 @@ func (m *member) engineHas(t *testing.T, model string) (is bool, pid int) {
 }
 
 func TestAPreloadedModelIsLoadedAgainAfterItsEngineDies(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a := realMember(t, "a")
 	a.models = quietModels + ", preload: [M, sentence]"

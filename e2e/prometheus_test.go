@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func promtool(t *testing.T, input string, args ...string) {
@@ -64,11 +66,13 @@ func startPrometheus(t *testing.T, c testCluster, key string) func(query string)
 }
 
 func TestAlertsFireForFaultsAndNotForSlowness(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	promtool(t, "", "test", "rules", "testdata/alerts.yml")
 }
 
 func TestPrometheusFiresAndResolvesNodeDown(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	debianProgram(t, "prometheus")
 	besideOthers(t)
 	var all testCluster

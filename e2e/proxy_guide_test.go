@@ -14,10 +14,13 @@ import (
 	"testing"
 
 	"github.com/coder/websocket"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheGuideForAReverseProxyWithTLS gives a real nginx the server block of docs/network.md.
 func TestTheGuideForAReverseProxyWithTLS(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianProgram(t, "nginx")
 	studio := fakeMember(t, "studio")

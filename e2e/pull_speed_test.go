@@ -21,12 +21,14 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/manifest"
 )
 
 // TestFiguresOfALargePull runs `ollama pull` against a mock registry, by turns with a user's own Ollama and through a node beside it.
 // Ollama opens a connection for each 100 MB.
 func TestFiguresOfALargePull(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	t.Run("800MB unlimited", func(t *testing.T) { measureLargePull(t, newCDN(t, 800e6, 0), false) })
 	t.Run("300MB at 25MBps for each connection", func(t *testing.T) { measureLargePull(t, newCDN(t, 300e6, 25e6), false) })

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // maxCommands is what the quick start promises. A command that has to be repeated counts again.
@@ -34,6 +36,7 @@ type newcomer struct {
 // TestTheFirstEvening does what docs/start.md says, line by line, and compares all that the terminals print. It then
 // unplugs each node in turn, and goes on until the next morning.
 func TestTheFirstEvening(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	debianTree(t)
 	chromium := browser(t)
@@ -278,6 +281,7 @@ func (c *computer) answeringWith(command string, answerTo func(number int, quest
 
 // TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed begins with a no to install's question.
 func TestExposingANodeLaterTellsTheUserWhatTheirClientsNeed(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("studio", 1)

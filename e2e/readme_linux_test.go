@@ -8,11 +8,14 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheReadmesFourCommands joins two computers whose Ollamas are services, and each had a model of its own before. Its user answers y
 // to the offer of failover. Then the computer that generates a response loses its power.
 func TestTheReadmesFourCommands(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
 	debianTree(t)
 	o := &office{home: newHome(t), computers: map[string]*computer{}}

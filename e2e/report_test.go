@@ -16,6 +16,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // planted is part of every name, prompt and secret that the tests of reports choose.
@@ -81,6 +83,7 @@ func quotingMember(t *testing.T, name string) *member {
 }
 
 func TestAReportHasAllNodesAndACrashButNoSecret(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	sink := httptest.NewServer(http.NotFoundHandler())
 	defer sink.Close()
@@ -138,6 +141,7 @@ func TestAReportHasAllNodesAndACrashButNoSecret(t *testing.T) {
 }
 
 func TestLaunchdsLogIsRotatedEvenIfTheServiceCannotStart(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	home := t.TempDir()
 	log := inflate(t, filepath.Join(home, "Library", "Logs", "ollamamax.log"))
 	cmd := exec.Command(binary, "serve", "--config", filepath.Join(home, "missing.yaml"))
@@ -165,6 +169,7 @@ func inflate(t *testing.T, path string) *os.File {
 }
 
 func TestAReportIncludesANodeWithoutAnEngine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a := fakeMember(t, "a", "m")
 	bare := &member{name: "bare", dataDir: filepath.Join(t.TempDir(), "bare"), args: []string{"--engine", "none"}}

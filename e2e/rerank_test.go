@@ -16,10 +16,12 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
 func TestRerankersScoreAsLlamaServerDoes(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc := startRerankingPC(t, newest(t))
 	queries, documents := tinymodel.RerankerExamples()
@@ -55,6 +57,7 @@ func TestRerankersScoreAsLlamaServerDoes(t *testing.T) {
 }
 
 func TestOnlyTheEndOfALongDocumentIsLost(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc := startRerankingPC(t, newest(t))
 	queries, documents := tinymodel.RerankerExamples()
@@ -75,6 +78,7 @@ func TestOnlyTheEndOfALongDocumentIsLost(t *testing.T) {
 }
 
 func TestEachClientGetsItsFormatOfReranking(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc := startRerankingPC(t, newest(t))
 	create(t, pc.url, "chat", filepath.Join(engineDir(t), "noise.gguf"))
@@ -121,6 +125,7 @@ func TestEachClientGetsItsFormatOfReranking(t *testing.T) {
 }
 
 func TestAScoringCopyIsMadeOnceAndGoesWithItsModel(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc := startRerankingPC(t, newest(t))
 	queries, documents := tinymodel.RerankerExamples()
@@ -193,6 +198,7 @@ func TestAScoringCopyIsMadeOnceAndGoesWithItsModel(t *testing.T) {
 }
 
 func TestANodeThatCannotMakeAScoringCopySaysWhy(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	file := rerankerFile(t, tinymodel.RerankerSpec{Kind: tinymodel.XLMRoBERTa})
 	withSettings := func(settings string) func(*testing.T, *rerankingPC) {
@@ -240,6 +246,7 @@ func TestANodeThatCannotMakeAScoringCopySaysWhy(t *testing.T) {
 }
 
 func TestAnOllamaWhoseFolderCannotBeReadReranks(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	file := rerankerFile(t, tinymodel.RerankerSpec{Kind: tinymodel.Qwen3})
 	engine, _ := lockedOllama(t)
@@ -255,6 +262,7 @@ func TestAnOllamaWhoseFolderCannotBeReadReranks(t *testing.T) {
 }
 
 func TestRerankingIsSpreadAndSurvivesANodesDeath(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, realMember(t, "a"), realMember(t, "b"), realMember(t, "c"))
 	create(t, c[0].url, "ranker", rerankerFile(t, tinymodel.RerankerSpec{Kind: tinymodel.XLMRoBERTa, Size: 4 << 20}))
@@ -314,6 +322,7 @@ func TestRerankingIsSpreadAndSurvivesANodesDeath(t *testing.T) {
 
 // TestFieldTrainedRerankerHasTheOriginalScores compares with the scores that the original weights give in PyTorch.
 func TestFieldTrainedRerankerHasTheOriginalScores(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	file := filepath.Join(trainedDir(t), "rerank.gguf")
 	data, err := os.ReadFile("../../shared/data/rerank.json")
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
@@ -45,6 +46,7 @@ func expectReranking(t *testing.T, url, reference string, routes ...string) {
 }
 
 func TestANodeThatIsKilledDuringAScoringCopyLeavesNothingBehind(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc, _ := startWithReranker(t, 20<<20)
 	own := pc.blobs(t)
@@ -100,6 +102,7 @@ func startWithOwnShow(t *testing.T, show func(w http.ResponseWriter, r *http.Req
 
 // After a start with many models on a slow disk, it takes the node several probes to describe all of them.
 func TestAModelThatIsNotDescribedYetReranks(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	var hasAsked atomic.Bool
 	var missed atomic.Int64
@@ -116,6 +119,7 @@ func TestAModelThatIsNotDescribedYetReranks(t *testing.T) {
 
 // Status 501 lets another node with the model try.
 func TestAModelThatOllamaFailsToDescribeIsNotSaidToLackAHead(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	node := startWithOwnShow(t, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
 		http.Error(w, `{"error":"input/output error"}`, http.StatusInternalServerError)
@@ -128,6 +132,7 @@ func TestAModelThatOllamaFailsToDescribeIsNotSaidToLackAHead(t *testing.T) {
 }
 
 func TestConnectServesEachRouteForReranking(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc, _ := startWithReranker(t, 0)
 	addr := freeAddr(t)
@@ -139,6 +144,7 @@ func TestConnectServesEachRouteForReranking(t *testing.T) {
 }
 
 func TestRerankingObeysAKeysRestrictionsAndCountsAsUsage(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	pc, _ := startWithReranker(t, 0)
 	queries, documents := tinymodel.RerankerExamples()
@@ -178,6 +184,7 @@ func TestRerankingObeysAKeysRestrictionsAndCountsAsUsage(t *testing.T) {
 }
 
 func TestAnAddedLlamaServerKeepsRerankingForAModelThatOllamaHasToo(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	pc, file := startWithReranker(t, 0)
 	own := pc.blobs(t)
@@ -196,6 +203,7 @@ func TestAnAddedLlamaServerKeepsRerankingForAModelThatOllamaHasToo(t *testing.T)
 }
 
 func TestUninstallDeletesTheScoringCopies(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("mini", 1)

@@ -11,9 +11,11 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestFiguresOfARestartOfAllNodes(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	for _, tc := range []struct {
 		name  string

@@ -19,6 +19,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // realSlots is how many requests the real engines of these tests serve at once.
@@ -63,6 +64,7 @@ func replicateNoise(t *testing.T, c ...*member) testCluster {
 }
 
 func TestSmokeStreamsSurviveTheDeathOfOneOfTwoNodes(t *testing.T) {
+	testenv.Tier(t, "short")
 	t.Parallel()
 	c := replicateNoise(t, realTeller(t, "a"), realTeller(t, "b"))
 	prompts := clienttest.Mixed(len(clienttest.Routes), "noise", 200)
@@ -78,11 +80,13 @@ func TestSmokeStreamsSurviveTheDeathOfOneOfTwoNodes(t *testing.T) {
 }
 
 func TestStreamsOfARealEngineSurviveTheDeathOfTheirNode(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
 	losingRealNodes(t, 1)
 }
 
 func TestFiguresOfRealStreamsWhoseNodesDie(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	losingRealNodes(t, 4)
 }
@@ -112,6 +116,7 @@ func losingRealNodes(t *testing.T, rounds int) {
 }
 
 func TestStreamsOfARealEngineAreResumedWhenItsRunnerDies(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, realTeller(t, "a"))
 	create(t, c[0].url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
@@ -180,6 +185,7 @@ func newAlteringProxy(t *testing.T, engine, before, after string) *alteringProxy
 }
 
 func TestAnAlteredPromptOnTheResumingNodeIsDetected(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	proxy := newAlteringProxy(t, startOllamaWith(t, exact, "noise"), "sing me", "sinh me")
 	entry, first := fakeMember(t, "a"), realTeller(t, "b")
@@ -218,6 +224,7 @@ func TestAnAlteredPromptOnTheResumingNodeIsDetected(t *testing.T) {
 }
 
 func TestStreamsOfARealLlamaServerAreResumedElsewhere(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	file, err := filepath.Abs(filepath.Join(engineDir(t), "noise.gguf"))
 	if err != nil {

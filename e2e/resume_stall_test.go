@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // fakeWithModel is a node with a fake Ollama that holds a model, and the flags given.
@@ -22,6 +23,7 @@ func told(t *testing.T, prompts []prompt) []reply {
 }
 
 func TestFiguresOfFrozenEngines(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := form(t, evenly(t, ""), fakeWithModel(t, "b", "m", "-token-gap", "20ms"), fakeWithModel(t, "c", "m", "-token-gap", "20ms"))
 	entry, prompts := c[0], clienttest.Mixed(18, "m", 100)
@@ -49,6 +51,7 @@ func TestFiguresOfFrozenEngines(t *testing.T) {
 }
 
 func TestFiguresOfStreamsThatAreResumedWhereTheirModelMustBeLoaded(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	const load = 3 * time.Second
 	entry := fakeMember(t, "a")
@@ -67,6 +70,7 @@ func TestFiguresOfStreamsThatAreResumedWhereTheirModelMustBeLoaded(t *testing.T)
 }
 
 func TestFiguresOfStreamsThatOutliveTheGraceOfTheirNode(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	stopping := tuned(t, "b", "engine: {slots: 128}\nnode: {stop_grace: 30s}\n", "-slots", "128", "-model", "m", "-token-gap", "100ms")
 	c := form(t, evenEntryNode(t), stopping, fakeWithModel(t, "c", "m", "-token-gap", "100ms"))
@@ -102,6 +106,7 @@ func killEngine(t *testing.T, m *member) {
 }
 
 func TestStreamsWaitForTheirEngineToBeStartedAgain(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, teller(t, "a"))
 	prompts := clienttest.Mixed(12, "m", 300)

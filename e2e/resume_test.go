@@ -12,6 +12,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // firstToken is how long the fake engines of teller take before the first token, to simulate the prefill.
@@ -176,6 +177,7 @@ func back(t *testing.T, c testCluster, victims ...*member) {
 }
 
 func TestFiguresOfStreamsWhoseNodesDie(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	for _, tc := range []struct {
 		name    string

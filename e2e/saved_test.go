@@ -5,10 +5,13 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestALongConversationIsNotReadTwice follows one conversation through an unload, a death and a damaged file, until its user is removed.
 func TestALongConversationIsNotReadTwice(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b := saver(t, "a", "prompt_cache: {standby: true}\n"), saver(t, "b", "")
 	c := form(t, b, a) // b is the leader, so a may die

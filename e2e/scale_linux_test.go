@@ -16,6 +16,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const (
@@ -63,6 +65,7 @@ type costs struct {
 // The gate is for the net cost. Ten times the nodes use at least ten times as much at rest, so the whole cost of a request can be made
 // as large as one likes by sending few requests. For a join, which is divided by the number of nodes, the whole cost must pass, too.
 func TestFiguresOfTenTimesTheSize(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	var small, large costs
 	t.Run("3", func(t *testing.T) { small = measureCosts(t, 3) })

@@ -5,9 +5,12 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b, c := saver(t, "a", ""), saver(t, "b", ""), saver(t, "c", "")
 	for _, m := range []*member{a, b, c} {
@@ -44,6 +47,7 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 }
 
 func TestSelftestsFailoverLeavesRealOllamasModelsPinned(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b := saver(t, "a", ""), saver(t, "b", "")
 	form(t, a, b).share(t, filepath.Join(engineDir(t), "noise.gguf"))

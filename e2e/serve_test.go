@@ -18,6 +18,8 @@ import (
 	"time"
 
 	"github.com/shirou/gopsutil/v4/process"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // run runs ollamamax to its end. It returns the output and the exit status.
@@ -81,6 +83,7 @@ type servedNode struct {
 }
 
 func TestAnEngineThatDiesIsStartedAgain(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dataDir := filepath.Join(t.TempDir(), "data")
 	node, pid := supervised(t, dataDir)
@@ -95,6 +98,7 @@ func TestAnEngineThatDiesIsStartedAgain(t *testing.T) {
 }
 
 func TestANodeThatWasKilledEndsTheEngineItLeftBehind(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dataDir := filepath.Join(t.TempDir(), "data")
 	node, pid := supervised(t, dataDir)
@@ -109,6 +113,7 @@ func TestANodeThatWasKilledEndsTheEngineItLeftBehind(t *testing.T) {
 }
 
 func TestANodeThatWasKilledEndsTheRunnerOfADeadEngine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dataDir := filepath.Join(t.TempDir(), "data")
 	node, pid := supervised(t, dataDir)
@@ -124,6 +129,7 @@ func TestANodeThatWasKilledEndsTheRunnerOfADeadEngine(t *testing.T) {
 }
 
 func TestAnUnrelatedProcessWithTheSamePIDIsNotKilled(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dataDir := filepath.Join(t.TempDir(), "data")
 	stranger := start(t, nil, "sleep", "60")
@@ -143,6 +149,7 @@ func TestAnUnrelatedProcessWithTheSamePIDIsNotKilled(t *testing.T) {
 }
 
 func TestStoppingANodeLetsStreamsEndAndLeavesNoProcess(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	dataDir := filepath.Join(t.TempDir(), "data")
 	node, pid := supervised(t, dataDir)
@@ -178,6 +185,7 @@ func TestStoppingANodeLetsStreamsEndAndLeavesNoProcess(t *testing.T) {
 }
 
 func TestAStreamThatOutlivesTheStopGraceIsAborted(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	atOnce(t, map[string]func(t *testing.T){
 		"after the grace":    func(t *testing.T) { cutByStop(t, false) },
@@ -236,6 +244,7 @@ func cutByStop(t *testing.T, twice bool) {
 }
 
 func TestTheEnginesLogLinesArePassedOn(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	node, _ := supervised(t, filepath.Join(t.TempDir(), "data"))
 	if !strings.Contains(node.output.String(), `msg="engine output"`) || !strings.Contains(node.output.String(), "listening on 127.0.0.1:") {
@@ -244,6 +253,7 @@ func TestTheEnginesLogLinesArePassedOn(t *testing.T) {
 }
 
 func TestAnOperatorsMistakeIsOneLineThatSaysWhatToDo(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	taken, err := net.Listen("tcp", "127.0.0.1:0")
 	if err != nil {
@@ -299,6 +309,7 @@ func TestAnOperatorsMistakeIsOneLineThatSaysWhatToDo(t *testing.T) {
 }
 
 func TestTheNodeReportsItsOwnStatus(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	_, node := startReadyNode(t, "--engine-url", startFake(t))
 	if text, status := run(t, "status", "--api", node, "--json"); status != 0 || !strings.Contains(text, `"cluster_id":"`) || !strings.HasSuffix(text, "}\n") {

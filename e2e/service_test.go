@@ -156,6 +156,7 @@ func (c *computer) machines() int {
 
 // TestTwoBareMachinesAndAPhoneInThreeCommands installs what `make package` made on computers that have nothing but a Debian and an Ollama.
 func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	debianTree(t)
 	h := newHome(t, "phone")
@@ -225,6 +226,7 @@ func TestTwoBareMachinesAndAPhoneInThreeCommands(t *testing.T) {
 
 // TestTheDebianPackageInstallsUpgradesAndUninstalls installs the .deb for a user who has run `ollamamax serve` before.
 func TestTheDebianPackageInstallsUpgradesAndUninstalls(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("mini", 1)

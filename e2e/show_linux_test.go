@@ -10,11 +10,14 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestTheShow begins with three Debians that have an Ollama and the .deb, and nothing of the checkout. They join, the owner invites a user
 // in the web UI, and the user chats from a phone while each machine loses its power in turn.
 func TestTheShow(t *testing.T) {
+	testenv.Tier(t, "browser")
 	if os.Getenv("OLLAMAMAX_SHOW") == "" {
 		t.Skip("takes minutes: run `make field` as root")
 	}

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // onlyNode returns what the only node of a cluster tells about itself.
@@ -35,6 +36,7 @@ func symptoms(t *testing.T, url string) string {
 }
 
 func TestANodeReportsThatItsOllamaCrashed(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	t.Run("an Ollama that it did not start", func(t *testing.T) {
 		t.Parallel()

@@ -3,10 +3,13 @@ package e2e
 import (
 	"path/filepath"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The Install workflow runs this script on GitHub's machines.
 func TestTheSmokeScriptInstallsTestsAndUninstalls(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("runner", 1)

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
 
@@ -24,6 +25,7 @@ exec %q "$1" "$2" "$3" "$4" --threads 1 --device "$(echo "$8" | sed 's/CUDA./CPU
 `
 
 func TestAModelSplitOverALendersTwoGPUsAndCPUGeneratesTheSameText(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	needsLending(t)
 	dir := t.TempDir()

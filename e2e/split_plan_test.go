@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/mesh"
 	"github.com/ollamamax/ollamamax/internal/mesh/links"
 	"github.com/ollamamax/ollamamax/internal/models/gguf"
@@ -25,6 +26,7 @@ import (
 // networks between them. Each process uses one core, and only one computes at a time. So all have the speed of a llama.cpp that runs the
 // whole model, which answers in turn with them.
 func TestFiguresOfPlannedSplits(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	helpers := filepath.Join(engineDir(t), "lib", "ollama")
 	needsLending(t)

@@ -15,6 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/split/lend"
 )
 
@@ -164,6 +165,7 @@ func names(members []*member) (all string) {
 }
 
 func TestASplitModelResumesAfterTheLossOfAPart(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := newSplitCluster(t, 3)
 	c.split(t)
@@ -187,6 +189,7 @@ func TestASplitModelResumesAfterTheLossOfAPart(t *testing.T) {
 }
 
 func TestASplitResponseThatCannotBeResumedEndsWithAClearErrorAndTheNextOneWorks(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]
@@ -230,6 +233,7 @@ func TestASplitResponseThatCannotBeResumedEndsWithAClearErrorAndTheNextOneWorks(
 }
 
 func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	needsLending(t)
 	dir, err := filepath.Abs(engineDir(t))
@@ -296,6 +300,7 @@ func TestAPulledModelThatFitsNowhereAnswersOverTwoThreeOrFourMachines(t *testing
 // TestFiguresOfASplitModel asks for a model that fits nowhere, which spreads it. It compares its speed with the predicted one, and with
 // that of a bare llama-server --rpc that has the same layers and context, and streams too.
 func TestFiguresOfASplitModel(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	model := []string{"-model", "noise", "-layers", "10", "-width", "768"}
 	c := splitClusterOf(t, model, nil, 2, smallMachine(300e6, 500e6, quietModels))

@@ -2,10 +2,13 @@ package e2e
 
 import (
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestASplitModelSurvivesARollingUpgrade has the head node and its worker run different releases, in both directions.
 func TestASplitModelSurvivesARollingUpgrade(t *testing.T) {
+	testenv.Tier(t, "releases")
 	t.Parallel()
 	old := releaseProgram(t, previousRelease)
 	c := splitClusterWith(t, old, bigModel, smallBatches, 2, smallMachine(threeLayers, sevenLayers, quietModels))

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // home is some machines on a network of their own. Each has its own host name, address, home folder and Ollama.
@@ -231,6 +233,7 @@ func said(stream string) (text string) {
 
 // TestAPhoneNeedsAnInvitationAndNothingElse uses a phone that does not know which machines are up.
 func TestAPhoneNeedsAnInvitationAndNothingElse(t *testing.T) {
+	testenv.Tier(t, "browser", "ci", "figures")
 	besideOthers(t)
 	h := newHome(t, "studio", "tower", "phone")
 	studio, tower, phone := h.machines["studio"], h.machines["tower"], h.machines["phone"]

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 	membership "github.com/ollamamax/ollamamax/internal/member"
 )
@@ -20,6 +21,7 @@ type cacheFacts struct {
 
 // TestTheKVCacheOfAReleaseIsRestored continues a conversation from the file that a release saved.
 func TestTheKVCacheOfAReleaseIsRestored(t *testing.T) {
+	testenv.Tier(t, "releases", "ci")
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, folder string) {
 		text, err := os.ReadFile(filepath.Join(folder, "cache.json"))
@@ -44,6 +46,7 @@ func TestTheKVCacheOfAReleaseIsRestored(t *testing.T) {
 
 // TestRecordTheKVCache keeps a KV cache file of the program under test, with the node and the cluster that it belongs to.
 func TestRecordTheKVCache(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	release := toRecord(t)
 	m := startCacheNode(t, "")
 	first := storedChat(t).ask(m, "")

@@ -18,12 +18,14 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/consensus"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	membership "github.com/ollamamax/ollamamax/internal/member"
 )
 
 // TestTheDataOfAnEarlierReleaseIsReadCompletely starts today's program with the settings and the data directories of
 // each release's cluster.
 func TestTheDataOfAnEarlierReleaseIsReadCompletely(t *testing.T) {
+	testenv.Tier(t, "releases", "ci")
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, folder string) {
 		r := newRoom(t, http.NotFoundHandler())

@@ -11,6 +11,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
@@ -71,6 +72,7 @@ history: {age: 18250d}
 
 // TestRecordWhatIsStored uses a cluster of the program under test, and keeps all that it wrote.
 func TestRecordWhatIsStored(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	release := toRecord(t)
 	registry := registrytest.New(t.TempDir())
 	for _, model := range []string{"shared", "pinned", "personal", "deleted"} {

@@ -10,11 +10,14 @@ import (
 
 	"github.com/goccy/go-yaml"
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // The file settings.yaml of a release is what its `config show` printed, so it has every setting, except for models.share, which is in a
 // data directory instead. Today's program must read each with the same value, or name it in a warning.
 func TestTheSettingsOfAReleaseAreRead(t *testing.T) {
+	testenv.Tier(t, "releases", "ci")
 	t.Parallel()
 	eachRelease(t, func(t *testing.T, folder string) {
 		file := filepath.Join(folder, "settings.yaml")

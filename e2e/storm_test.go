@@ -10,6 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // storm is an overload of three nodes, and a calm after it.
@@ -155,6 +157,7 @@ func stormy(slots int, flags ...string) storm {
 }
 
 func TestFiguresOfARetryStorm(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	// The engines refuse requests when they are full. These go back to the queue, and the nodes send fewer.
 	w := stormy(8, "-queue", "2").run(t)

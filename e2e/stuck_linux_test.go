@@ -18,6 +18,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // stuckWithin is longer than a node needs to report a stuck Ollama.
@@ -25,6 +26,7 @@ const stuckWithin = 100 * time.Second
 
 // TestOnlyARealOllamaThatIsIdleBesideAWaitingRequestIsStuck mostly waits, for two minutes.
 func TestOnlyARealOllamaThatIsIdleBesideAWaitingRequestIsStuck(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fromTheStart(t, func(t *testing.T) {
 		atOnce(t, map[string]func(t *testing.T){
 			"direct requests deadlock it":    aDeadlockIsAFaultWhoseRemedyWorks,

@@ -8,11 +8,14 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestEachSuggestedCommandWorksOnItsInstallation types what the messages suggest, on a node that is exposed or not, and with or without
 // port 11434.
 func TestEachSuggestedCommandWorksOnItsInstallation(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	debianTree(t)
 	c := newHome(t).newComputer("studio", 1)

@@ -15,6 +15,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/access"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // surface is what other programs can rely on, as one line for each fact. The settings are in stored_settings_test.go.
@@ -29,6 +30,7 @@ func (s surface) add(format string, args ...any) { s[fmt.Sprintf(format, args...
 var withdrawn = map[string]string{}
 
 func TestWhatThePreviousReleaseOfferedIsStillThere(t *testing.T) {
+	testenv.Tier(t, "releases")
 	t.Parallel()
 	today := surfaceOf(t)
 	for _, line := range recorded(t, filepath.Join(releases, previousRelease), "surface.txt") {
@@ -39,6 +41,7 @@ func TestWhatThePreviousReleaseOfferedIsStillThere(t *testing.T) {
 }
 
 func TestRecordTheSurface(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	release, today := toRecord(t), surfaceOf(t)
 	lines := slices.DeleteFunc(slices.Sorted(maps.Keys(today)), func(line string) bool { return today[line+always] })
 	head := "# What programs written against " + release + " can rely on. Never change or delete a line.\n"

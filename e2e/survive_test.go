@@ -9,6 +9,8 @@ import (
 	"testing"
 
 	"github.com/google/go-cmp/cmp"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 var (
@@ -82,6 +84,7 @@ var accidents = []accident{
 }
 
 func TestResponsesWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	ollama := scriptedOllama(t, newest(t))
 	for _, f := range families[:2] {
@@ -90,6 +93,7 @@ func TestResponsesWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T)
 }
 
 func TestFieldResponsesOfEveryRendererSurviveOrAreRetried(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	fieldDir(t)
 	scripted := scriptedOllama(t, newest(t))
 	for _, f := range families {

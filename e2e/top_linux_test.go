@@ -15,6 +15,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // topTerminal is `ollamamax top` in a pseudo-terminal.
@@ -85,6 +86,7 @@ func (s *topTerminal) ended() {
 }
 
 func TestTopInATerminal(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := form(t, fakeMember(t, "alpha", "m", "rare"), fakeMember(t, "beta", "m"), fakeMember(t, "gamma", "m"))
 	alpha, beta, gamma := c[0], c[1], c[2]

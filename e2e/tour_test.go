@@ -8,6 +8,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // tourist follows the guides that need no service, at the terminals of a home.
@@ -18,6 +20,7 @@ type tourist struct {
 
 // TestTheGuidesWithoutAService forms a cluster with `serve`. Sections of two more guides continue on the same machines.
 func TestTheGuidesWithoutAService(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	h := newHome(t, "studio", "tower", "mini", "phone")
 	h.machines["laptop"] = h.machines["phone"]

@@ -11,10 +11,13 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestFieldTrainedBatchHasTheVectorsOfOneEngine compares a cluster's responses with those of one of its Ollamas, number by number.
 func TestFieldTrainedBatchHasTheVectorsOfOneEngine(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	file := filepath.Join(trainedDir(t), "embed.gguf")
 	var c testCluster
 	var engines []string

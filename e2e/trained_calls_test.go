@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // callingTemplate asks for the format in which SmolLM2-1.7B-Instruct has learned to call tools. Its own chat template knows no tools.
@@ -26,6 +27,7 @@ const weatherTool = `{"type":"function","function":{"name":"get_weather","descri
 // TestFieldTrainedToolCallsArriveOnceAfterAKill runs SmolLM2-1.7B-Instruct. Ollama sends each whole call in one record, and then the
 // response's end. So a node dies before one of these three records, or after half of its bytes.
 func TestFieldTrainedToolCallsArriveOnceAfterAKill(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	pair := newTappedPair(t, map[string]any{"model": "tools", "template": callingTemplate}, "tools.gguf")
 	request := pair.chat(t, "calls", map[string]any{
 		"messages": []map[string]string{{"role": "user", "content": "What is the weather in Paris and in London?"}},

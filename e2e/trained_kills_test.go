@@ -14,6 +14,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const (
@@ -40,6 +41,7 @@ var questions = []struct{ kind, text string }{
 // TestFieldTrainedResponsesSurviveFiftyKills compares each response with what the two engines really generated.
 // e2e/README.md describes the method.
 func TestFieldTrainedResponsesSurviveFiftyKills(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	var tap wiretap
 	entry := &member{name: "door", dataDir: filepath.Join(t.TempDir(), "door"), args: []string{"--engine", "none"}}

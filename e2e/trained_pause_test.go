@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 const (
@@ -24,6 +25,7 @@ const (
 
 // TestFieldTrainedJobIsPausedForQuestions runs a background job and questions on a real Ollama with one slot.
 func TestFieldTrainedJobIsPausedForQuestions(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	file := filepath.Join(trainedDir(t), "chat.gguf")
 	env := []string{"OLLAMA_NUM_PARALLEL=1", "OLLAMA_CONTEXT_LENGTH=512", "OLLAMA_KEEP_ALIVE=1h", "LLAMA_ARG_THREADS=1"}
 	engine := startOllamaOf(t, newest(t), env)

@@ -10,10 +10,13 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestFieldTrainedVisionModelSeesPictures runs SmolVLM-256M-Instruct. No prompt names a colour, so only the picture can tell it.
 func TestFieldTrainedVisionModelSeesPictures(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	pair := newTappedPair(t, map[string]any{"model": "vision"}, "vision.gguf", "vision-projector.gguf")
 	red, blue := circle(t, color.RGBA{R: 255, A: 255}), circle(t, color.RGBA{B: 255, A: 255})
 

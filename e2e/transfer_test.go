@@ -17,6 +17,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/mesh/meshtest"
 )
 
@@ -146,6 +147,7 @@ func bareStream(t *testing.T) float64 {
 // the two fetches a model from the other. The bandwidth limit is a quarter of a bare stream's. While the nodes answer
 // prompts, the transfer may use a quarter of the limit.
 func TestFiguresOfATransferBesidePrompts(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	const perSecond, without, with, window = 100, 3, 5, 4 * time.Second
 	bare := bareStream(t)

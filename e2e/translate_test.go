@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // realLlamaMember is a member beside a real llama-server with one of the test models.
@@ -22,6 +24,7 @@ func realLlamaMember(t *testing.T, model string, flags ...string) *member {
 }
 
 func TestTheOllamaCommandUsesAClusterWithoutAnyOllama(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, realLlamaMember(t, "noise", "--temp", "0", "--predict", "12"), realLlamaMember(t, "embed", "--embeddings"))
 	_, direct := ask(t, "POST", c[0].engine+"/v1/chat/completions", `{"messages":[{"role":"user","content":"Hello"}]}`)

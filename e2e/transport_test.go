@@ -13,6 +13,7 @@ import (
 )
 
 func TestAClusterOverQUICAlone(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	var members []*member
 	for _, name := range []string{"a", "b", "c"} {
@@ -38,6 +39,7 @@ func TestAClusterOverQUICAlone(t *testing.T) {
 }
 
 func TestMembersThatMovedFindEachOtherOnTheLocalNetwork(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	testenv.Multicast(t)
 	file := filepath.Join(t.TempDir(), "mdns.yaml")
@@ -75,6 +77,7 @@ func TestMembersThatMovedFindEachOtherOnTheLocalNetwork(t *testing.T) {
 
 // QUIC has no refusal, so this needs the default transports.
 func TestAKilledNodeIsToldFromAMachineThatIsOff(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	c := form(t, fakeMember(t, "a", "m"), fakeMember(t, "b", "m"))
 	c[1].crash(t)

@@ -5,6 +5,8 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // lockedOllama runs an Ollama whose model folder this process cannot read, as if another user ran it. The folder is in a private mount.
@@ -22,6 +24,7 @@ func lockedOllama(t *testing.T) (url, models string) {
 }
 
 func TestAnOllamaWhoseFolderCannotBeReadIsASource(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	t.Parallel()
 	engine, models := lockedOllama(t)
 	create(t, engine, "Hidden/M:v2", filepath.Join(engineDir(t), "noise.gguf"))

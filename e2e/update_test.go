@@ -8,11 +8,13 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // The nodes reach the mock registry as their proxy, so that a model can have a name at hf.co.
 func TestUpdateReachesRealOllamasAlsoUnderAHuggingFaceName(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	t.Parallel()
 	const name, path = "hf.co/someone/Model-GGUF:Q4_K_M", "hf.co%2Fsomeone%2FModel-GGUF:Q4_K_M"
 	first, _, _ := upstreamOf(t, "someone/Model-GGUF:Q4_K_M", "noise.gguf")

@@ -15,11 +15,13 @@ import (
 
 	"github.com/tidwall/gjson"
 
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 	"github.com/ollamamax/ollamamax/internal/models/registrytest"
 )
 
 // The first round of commands has a leader of the previous release, and the second has only one such node left.
 func TestARollingUpgradeLosesNoModelWhileCommandsArrive(t *testing.T) {
+	testenv.Tier(t, "releases")
 	t.Parallel()
 	c := newOldCluster(t, releaseProgram(t, previousRelease))
 	leader, others := c.nodes.leader(t)

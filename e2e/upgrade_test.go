@@ -10,11 +10,13 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestARollingUpgradeLosesNoResponse upgrades three nodes of previousRelease one by one. Meanwhile both releases continue
 // each other's responses.
 func TestARollingUpgradeLosesNoResponse(t *testing.T) {
+	testenv.Tier(t, "releases", "ci")
 	t.Parallel()
 	u, a, b, c := newUpgrade(t, releaseProgram(t, previousRelease))
 	u.underLoad(b, a, c)

@@ -6,11 +6,14 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // TestALaptopFailsOverThroughAVPN opens the web UI and runs connect at home. Then the laptop leaves for a network in which a stranger
 // has the nodes' LAN addresses, and its entry node loses power.
 func TestALaptopFailsOverThroughAVPN(t *testing.T) {
+	testenv.Tier(t, "browser")
 	t.Parallel()
 	chromium, npm := browser(t), newNPMClients(t)
 	names := []string{"desk", "nas", "laptop"}

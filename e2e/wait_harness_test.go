@@ -35,7 +35,7 @@ func eventually(t *testing.T, what string, ok func() bool) {
 }
 
 // checkFigure requires that something has taken no longer than limit, but only in `make figures`, because a busy machine can miss any limit.
-// That target finds its tests by this call, which must be in the test's own file.
+// So its test must also name the tier "figures".
 func checkFigure(t *testing.T, what string, took, limit time.Duration) {
 	t.Helper()
 	if quiet && took > limit {

@@ -21,6 +21,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // sleeper is a member whose machine can sleep. Then its processes stand still, it sends nothing, and its network card
@@ -190,6 +191,7 @@ func hasNoIncident(t *testing.T, m *member) {
 }
 
 func TestTheFounderOfTwoSleepsByItsOwnersRuleAndWakesForItsModel(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := newHouse(t, "tower", "mini")
 	tower, mini := c.maySleep(c.members[0], "after: 5s"), c.members[1]
@@ -225,6 +227,7 @@ func TestTheFounderOfTwoSleepsByItsOwnersRuleAndWakesForItsModel(t *testing.T) {
 }
 
 func TestANeighbourWakesAMachineThatItsSystemPutToSleep(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := newHouse(t, "mini", "tower", "far")
 	tower, far := c.maySleep(c.members[1], ""), c.members[2]
@@ -250,6 +253,7 @@ func TestANeighbourWakesAMachineThatItsSystemPutToSleep(t *testing.T) {
 }
 
 func TestTwoMachinesThatEachThinkTheOtherAsleepKeepServing(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	besideOthers(t)
 	c := newHouse(t, "one", "two")
 	one, two := c.maySleep(c.members[0], "wake_timeout: 5s"), c.maySleep(c.members[1], "wake_timeout: 5s")
@@ -277,6 +281,7 @@ func TestTwoMachinesThatEachThinkTheOtherAsleepKeepServing(t *testing.T) {
 }
 
 func TestAChangeWakesTheOnlyVoter(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := newHouse(t, "one", "two")
 	one, two := c.maySleep(c.members[0], ""), c.maySleep(c.members[1], "")
@@ -297,6 +302,7 @@ func TestAChangeWakesTheOnlyVoter(t *testing.T) {
 }
 
 func TestAPromptOnItsWayToAMachineThatNeverWakesEndsInTime(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	besideOthers(t)
 	c := newHouse(t, "mini", "tower")
 	mini, tower := c.members[0], c.maySleep(c.members[1], "wake_timeout: 5s")
@@ -314,6 +320,7 @@ func TestAPromptOnItsWayToAMachineThatNeverWakesEndsInTime(t *testing.T) {
 }
 
 func TestAMachineSaysWhatKeepsItFromSleeping(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := newHouse(t, "far", "tower")
 	far, tower := c.members[0], c.maySleep(c.members[1], "after: 5s")
@@ -335,6 +342,7 @@ func TestAMachineSaysWhatKeepsItFromSleeping(t *testing.T) {
 }
 
 func TestASlowMachineAnswersWhileAQuickOneWakes(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := newHouse(t, "mini", "tower")
 	mini := c.members[0]
@@ -393,6 +401,7 @@ func watchHold(t *testing.T, m *member) (settings string, holds func(bool)) {
 }
 
 func TestBothMachinesStayAwakeForACopy(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	a, folder := folderMember(t, "a", quietModels+", bandwidth: 65536")
 	b, _ := folderMember(t, "b", a.models)
@@ -415,6 +424,7 @@ func TestBothMachinesStayAwakeForACopy(t *testing.T) {
 
 // TestFiguresOfWaking has a real Ollama sleep until all its connections have ended. The hardware's own time to wake is not in the figures.
 func TestFiguresOfWaking(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	if !quiet {
 		t.Skip("a figure: run `make figures`")
 	}
@@ -447,6 +457,7 @@ func TestFiguresOfWaking(t *testing.T) {
 }
 
 func TestFiguresOfALenderThatStaysAwake(t *testing.T) {
+	testenv.Tier(t, "e2e", "figures")
 	figures(t)
 	c := newSplitCluster(t, 2)
 	a, b := c.testCluster[0], c.testCluster[1]
@@ -465,6 +476,7 @@ func TestFiguresOfALenderThatStaysAwake(t *testing.T) {
 }
 
 func TestAMachineThatMaySleepButOnlySwapsKeepsItsResponse(t *testing.T) {
+	testenv.Tier(t, "e2e")
 	besideOthers(t)
 	c := newHouse(t, "mini", "tower")
 	mini, tower := c.members[0], c.maySleep(c.members[1], "wake_timeout: 5s")

@@ -2,7 +2,7 @@
 # Fills .cache/debian/root with a small Debian that systemd can start, for the tests of the service. It has only the packages that systemd, logind and a
 # person at a terminal need. .cache/debian/programs/run gets Prometheus and the programs of a router, and .cache/debian/proxy/run nginx.
 # .cache/debian/keepalived has the files that keepalived adds to the small Debian. .cache/debian/shells is a Debian with three shells and man.
-# parts.sh says when they are built again.
+# With --root, the script stops after the small Debian. parts.sh says when they are built again.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
@@ -71,6 +71,7 @@ make_shells() {
 
 begin_parts
 debian_part $suite debian make_root root "$suite $packages $(cat tools/apt.sh)"
+[[ ${1-} != --root ]] || exit 0
 debian_part $suite programs make_programs programs "$suite $(cat tools/apt.sh)"
 debian_part $suite proxy make_proxy proxy "$suite $(cat tools/apt.sh)"
 debian_part $suite keepalived make_keepalived keepalived "$suite $(cat tools/apt.sh)"

@@ -165,7 +165,7 @@ run_isolated() {
 		GOCACHE="$(go env GOCACHE)" GOMODCACHE="$(go env GOMODCACHE)" GOFLAGS="-trimpath -gcflags=all=-dwarf=false" CGO_ENABLED=0 \
 		OLLAMAMAX_ENGINE="$PWD/.cache/engine" OLLAMAMAX_TRAINED="$PWD/.cache/trained" OLLAMAMAX_FIELD="$into" \
 		OLLAMAMAX_SYSTEMS="$PWD/.cache/systems" OLLAMAMAX_CLIENTS="$PWD/.cache/clients" OLLAMAMAX_BROWSER="$PWD/.cache/chromium/chromium" \
-		OLLAMAMAX_LONG=1 OLLAMAMAX_VULKAN="$PWD/.cache/vulkan" OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" FIRST="${FIRST-}" \
+		OLLAMAMAX_VULKAN="$PWD/.cache/vulkan" OLLAMAMAX_BINARY="${OLLAMAMAX_BINARY-}" FIRST="${FIRST-}" \
 		go test "$1" -count=1 -v -timeout 5h "${@:2}"
 }
 

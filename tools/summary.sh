@@ -18,7 +18,7 @@ cat "$skips" >>"${OLLAMAMAX_SKIPS:-/dev/null}"
 cat "$results" >>"${OLLAMAMAX_RESULTS:-/dev/null}"
 
 if [[ -s $skips ]]; then
-	printf '\nThese tests and checks were skipped on this machine. CI runs them all.\n'
+	printf '\nThese tests and checks were skipped on this machine. In CI, such a skip fails.\n'
 	LC_ALL=C sort -u "$skips" | awk -F '\t' '$1 != reason { reason = $1; print "\nNeeds " reason } { print "    " $2 }'
 fi
 

@@ -1,19 +1,18 @@
 # The tiers of the tests. The Makefile includes this file, so paths start at the repository's root.
 #
-# A test chooses its tier itself: see internal/lib/testenv/tiers.go. Each tier NAME has two steps, so that nothing is compiled while a test
-# with a deadline runs: prepare-NAME downloads and compiles, and run-NAME tests.
-TIERS := race commands sim e2e browser releases parity tools
+# A test names its own tier: see internal/lib/testenv/tiers.go. Each target test-NAME has two steps, so that no test with a deadline competes
+# with the compiler: prepare-NAME downloads and compiles, and run-NAME tests.
+TIERS := race sim e2e browser releases parity tools
 
 test:                         ## every package's short tests, a simulated cluster, and the built program with a real Ollama
 	@tools/summary.sh $(STEPS_IN_TURN) prepare-short run-short
-	@echo '`make test-all` adds the race detector, the commands in simulated clusters, the long simulations, the end-to-end and browser tests, old releases, parity, the build tools and the linters.'
+	@echo '`.ci/run` adds the linters and a part of each slower tier, and `make test-all` all of them.'
 
 test-all:                     ## make test, make lint and the tiers below
 	@tools/summary.sh --all $(STEPS_IN_TURN) prepare-short run-short slower-tiers
 
 test-race:                    ## the packages that have goroutines under the race detector, with their long tests except those of the commands
-test-commands:                ## the commands, in simulated clusters
-test-sim:                     ## the long simulations and computations
+test-sim:                     ## the commands and scenarios in simulated clusters, and the heavy computations
 test-e2e:                     ## the built program and its packages with real engines, services and networks
 test-browser:                 ## the web UI in Chromium
 test-releases:                ## the data of every release, and upgrades of whole clusters
@@ -23,22 +22,25 @@ $(TIERS:%=test-%): test-%:
 	@tools/summary.sh $(STEPS_IN_TURN) prepare-$* run-$*
 
 STEPS_IN_TURN = $(MAKE) --no-print-directory -j 1
+STEPS_AT_ONCE = $(MAKE) --no-print-directory -j 2
 .PHONY: test test-all slower-tiers $(TIERS:%=test-%) $(foreach tier,short $(TIERS),prepare-$(tier) run-$(tier))
-.PHONY: short-engine short-compile tiers-in-turn sim-meanwhile
+.PHONY: short-engine short-compile real-programs sim-meanwhile
 
 # The simulations have a virtual clock, so they can use the time in which the tests of real programs wait.
 slower-tiers:
-	@$(MAKE) --no-print-directory -j 2 lint $(TIERS:%=prepare-%)
-	@$(MAKE) --no-print-directory -k -j 2 tiers-in-turn sim-meanwhile
+	@$(STEPS_AT_ONCE) lint $(TIERS:%=prepare-%)
+	@$(STEPS_AT_ONCE) -k real-programs sim-meanwhile
+	@$(STEPS_IN_TURN) -k run-browser run-race run-tools
 
-tiers-in-turn:
-	@$(STEPS_IN_TURN) $(filter-out run-sim,$(TIERS:%=run-%))
+real-programs:
+	@$(STEPS_IN_TURN) run-e2e run-releases run-parity
 
 sim-meanwhile:
-	@bash -o pipefail -c "nice -n 19 $(STEPS_IN_TURN) run-sim 2>&1 | sed -u '/passed so far/d; s/^/sim: /'"
+	@bash -o pipefail -c "GOMAXPROCS=1 $(STEPS_IN_TURN) run-sim 2>&1 | sed -u '/passed so far/d; s/^/sim: /'"
 
-REPORT = .cache/bin/testreport $(TEST) -json -count=1
-LONG := OLLAMAMAX_LONG=1
+# A test fails if it runs this long without beginning or ending a subtest.
+HANG ?= 5m
+REPORT = $(CURDIR)/.cache/bin/testreport -hang $(HANG) $(TEST) -timeout 0 -json -count=1
 # This compiles packages and their tests without linking them.
 COMPILE = $(GO) list -export -deps -test -f '{{""}}'
 
@@ -52,36 +54,32 @@ SCENARIOS := $(addprefix ./internal/clustertest/,scenarios workloads home days)
 # Packages that compute for long, and have no goroutines for the race detector to watch.
 SEQUENTIAL := ./internal $(addprefix ./internal/,config dialect fault/anomaly fault/incident fault/predict gateway/resume models/gguf \
   dialect/translate plan/placement lib/tinymodel/testmodels)
-# $(call folders_with,PATTERN) lists the packages whose source matches a pattern.
-folders_with = $(sort $(patsubst %/,./%,$(dir $(shell grep -rlE --include='*.go' --exclude-dir=testdata '$(1)' cmd internal))))
-CONCURRENT = $(filter-out $(SEQUENTIAL) $(COMMANDS) $(SCENARIOS),$(call folders_with,^func (Test|Fuzz|Example)))
-# test-sim runs the long tests that test-race leaves out.
-COMPUTING = $(filter $(CONCURRENT),$(call folders_with,testenv\.Computes))
-SEQUENTIAL_LONG = $(filter $(SEQUENTIAL),$(call folders_with,testenv\.(Long|Computes)))
+WITHOUT_RACE := $(COMMANDS) $(SCENARIOS) $(SEQUENTIAL)
+WITH_TESTS = $(sort $(patsubst %/,./%,$(dir $(shell find cmd internal -name '*_test.go' -not -path '*/testdata/*'))))
+CONCURRENT = $(filter-out $(WITHOUT_RACE),$(WITH_TESTS))
+SIMULATIONS := $(WITHOUT_RACE) ./internal/clustertest/ordinary
+# The other packages that have heavy tests. `make test-all` fails if one is missing here.
+HEAVY := $(addprefix ./internal/,gateway gateway/local/residency models/exchange schedule)
 
-# The tests of e2e that are in none of these groups belong to test-e2e.
-SMOKE := ^TestSmoke
-IN_BROWSER = $(shell tools/tests-that-call.sh 'browser|browseAsOwner' e2e)
-WITH_RELEASES = $(shell tools/tests-that-call.sh 'releaseProgram|buildRelease|eachRelease' e2e)
-END_TO_END = $(LONG) $(PARTS) $(PLAIN) $(REPORT) -parallel 8
+END_TO_END = $(PARTS) $(PLAIN) $(REPORT) -parallel 8
 # Tests in a network of their own cannot download anything, so their prepare step must have done that.
 OWN_NETWORK := -exec $(CURDIR)/tools/own-network.sh
 
 prepare-short: .cache/bin/testreport
 	@echo '== Setting up an Ollama, and compiling the tests'
-	@$(MAKE) --no-print-directory -j 2 short-engine short-compile
+	@$(STEPS_AT_ONCE) short-engine short-compile
 
 short-engine:
-	@tools/engine.sh --short
+	@tools/engine.sh
 
 short-compile:
 	@$(PLAIN) $(COMPILE) ./...
 
 run-short:
 	@echo '== Testing the packages'
-	@$(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(COMMANDS) $(LONGEST) $(PACKAGES) ./e2e/parity/...
+	@OLLAMAMAX_TIERS=short $(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(COMMANDS) $(LONGEST) $(PACKAGES) ./e2e/parity/...
 	@echo '== Testing the program with a real Ollama'
-	@$(END_TO_END) $(OWN_NETWORK) -run '$(SMOKE)' ./e2e
+	@OLLAMAMAX_TIERS=short $(END_TO_END) $(OWN_NETWORK) ./e2e
 
 # Races are detected in all code, and the misuse of unsafe pointers in ours. These flags replace the one in GOFLAGS, so they repeat it.
 RACE := -race -gcflags='all=-dwarf=false -d=checkptr=0' -gcflags=./...=-dwarf=false
@@ -94,24 +92,16 @@ prepare-race: .cache/bin/testreport
 UNDER_RACE = $(REPORT) $(SIMULATED) $(RACE) -cpu 1 -p 4 -parallel 1
 run-race:
 	@echo '== Testing under the race detector'
-	@$(LONG) $(UNDER_RACE) $(LONGEST) $(CONCURRENT)
-	@$(UNDER_RACE) $(COMMANDS)
-
-prepare-commands: .cache/bin/testreport
-	@$(PLAIN) $(COMPILE) $(COMMANDS)
-
-run-commands:
-	@echo '== Testing the commands'
-	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) $(COMMANDS)
+	@OLLAMAMAX_TIERS=long $(UNDER_RACE) $(LONGEST) $(CONCURRENT)
+	@OLLAMAMAX_TIERS=short $(UNDER_RACE) $(COMMANDS)
 
 prepare-sim: .cache/bin/testreport clients
-	@$(PLAIN) $(COMPILE) $(SCENARIOS) $(COMPUTING) $(SEQUENTIAL_LONG)
+	@$(PLAIN) $(COMPILE) $(SIMULATIONS) $(HEAVY)
 
 run-sim:
-	@echo '== Running the long simulations'
-	@$(LONG) $(PLAIN) $(REPORT) $(SIMULATED) -timeout 80m $(SCENARIOS)
-	@$(PARTS) $(PLAIN) $(REPORT) $(SIMULATED) -run '$(shell tools/tests-that-call.sh testenv.Computes internal)' $(COMPUTING)
-	@$(PARTS) $(PLAIN) $(REPORT) -run '$(shell tools/tests-that-call.sh 'testenv.Long|testenv.Computes' internal)' $(SEQUENTIAL_LONG)
+	@echo '== Running the simulations'
+	@OLLAMAMAX_TIERS=long,heavy $(PARTS) $(PLAIN) $(REPORT) $(SIMULATED) $(SIMULATIONS)
+	@OLLAMAMAX_TIERS=heavy $(PARTS) $(PLAIN) $(REPORT) $(SIMULATED) $(HEAVY)
 
 prepare-browser prepare-releases: prepare-e2e
 prepare-e2e: prepare-parity parts
@@ -119,24 +109,24 @@ prepare-e2e: prepare-parity parts
 
 run-e2e:
 	@echo '== Testing end to end'
-	@$(END_TO_END) $(OWN_NETWORK) -skip '$(SMOKE)|$(IN_BROWSER)|$(WITH_RELEASES)' ./e2e
+	@OLLAMAMAX_TIERS=e2e $(END_TO_END) $(OWN_NETWORK) ./e2e
 
 # These tests compute more than they wait. If eight browsers start at once on two busy cores, a page can take over a minute to open.
 run-browser:
 	@echo '== Testing in a browser'
-	@$(END_TO_END) $(OWN_NETWORK) -parallel 4 -run '$(IN_BROWSER)' ./e2e
+	@OLLAMAMAX_TIERS=browser $(END_TO_END) $(OWN_NETWORK) -parallel 4 ./e2e
 
 run-releases:
 	@echo '== Testing with earlier releases'
-	@$(END_TO_END) $(OWN_NETWORK) -run '$(WITH_RELEASES)' -skip '$(IN_BROWSER)' ./e2e
+	@OLLAMAMAX_TIERS=releases $(END_TO_END) $(OWN_NETWORK) ./e2e
 
 prepare-parity: .cache/bin/testreport engine
 	@$(PLAIN) $(COMPILE) ./cmd/... ./e2e/...
 
 run-parity:
 	@echo '== Comparing with Ollama alone'
-	@$(END_TO_END) ./e2e/parity
-	@$(END_TO_END) $(OWN_NETWORK) ./e2e/checkpoints
+	@OLLAMAMAX_TIERS=parity $(END_TO_END) ./e2e/parity
+	@OLLAMAMAX_TIERS=parity $(END_TO_END) $(OWN_NETWORK) ./e2e/checkpoints
 
 prepare-tools: .cache/bin/testreport
 	@cd tools && $(PLAIN) $(COMPILE) ./...
@@ -144,9 +134,11 @@ prepare-tools: .cache/bin/testreport
 
 run-tools:
 	@echo '== Testing the build tools'
-	@cd tools && $(PLAIN) ../$(REPORT) ./...
-	@cd bench && $(PLAIN) ../$(REPORT) ./...
+	@cd tools && $(PLAIN) $(REPORT) ./...
+	@cd bench && $(PLAIN) $(REPORT) ./...
 
-.cache/bin/testreport: tools/testreport/main.go
+.cache/bin/testreport: $(wildcard tools/testreport/*.go)
 	@$(PLAIN) $(GO) build -C tools -o ../$@ ./testreport
 	@touch $@
+
+include tools/ci.mk

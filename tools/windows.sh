@@ -17,7 +17,7 @@ target=windows into=$PWD/.cache/windows builds=$PWD/bin/wine
 . tools/parts.sh
 . tools/apt.sh
 
-release=5489397 # 0.10.0
+release=a94464d # 0.11.0
 wine_suite=sid  # in trixie's Wine, GetAdaptersAddresses fails, so a node finds no network card
 export CGO_ENABLED=0 GOFLAGS="-trimpath '-toolexec=env GOGC=off GOMEMLIMIT=1GiB' -gcflags=all=-dwarf=false -buildvcs=false"
 
@@ -109,7 +109,7 @@ make_parts() {
 	begin_parts
 	part ollama build_ollama ollama.exe "$(cat tools/ollama/go.mod tools/ollama/go.sum)"
 	if git cat-file -e "$release^{commit}" 2>/dev/null; then
-		part 0.10.0 build_release ollamamax-0.10.0.exe "$release $(cat tools/wine/service.go.txt)"
+		part 0.11.0 build_release ollamamax-0.11.0.exe "$release $(cat tools/wine/service.go.txt)"
 	fi
 }
 
@@ -158,13 +158,13 @@ build_ollama() {
 }
 
 build_release() {
-	say "building release 0.10.0 for Windows"
+	say "building release 0.11.0 for Windows"
 	mkdir "$work/release"
 	git archive "$release" go.mod go.sum cmd internal | tar -x -C "$work/release"
 	write_overlay "$(realpath "$work/release")" "$work" # Go ignores an overlay whose path has a symbolic link
-	for_windows "$work" go build -C "$work/release" -ldflags "-s -w -X main.version=0.10.0 -X main.commit=$release" -o built.exe ./cmd/ollamamax
-	mv "$work/release/built.exe" "$into/ollamamax-0.10.0.exe"
-	version="release 0.10.0 for Windows"
+	for_windows "$work" go build -C "$work/release" -ldflags "-s -w -X main.version=0.11.0 -X main.commit=$release" -o built.exe ./cmd/ollamamax
+	mv "$work/release/built.exe" "$into/ollamamax-0.11.0.exe"
+	version="release 0.11.0 for Windows"
 }
 
 main "$@"

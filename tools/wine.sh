@@ -113,7 +113,7 @@ run_program() {
 		mount --bind "$OLLAMAMAX_SKIPS" "$root/skips"
 		variables+=('OLLAMAMAX_SKIPS=Z:\skips')
 	fi
-	for name in CI OLLAMAMAX_LONG OLLAMAMAX_TEST_LOG GOGC; do
+	for name in CI OLLAMAMAX_TIERS OLLAMAMAX_TEST_LOG GOGC; do
 		[[ -z ${!name-} ]] || variables+=("$name=${!name}")
 	done
 	wine "$@" </dev/null

@@ -25,7 +25,7 @@ if ! command -v shellcheck >/dev/null; then
 fi
 .cache/bin/actionlint .github/workflows/*.yml
 if command -v shellcheck >/dev/null; then
-	shellcheck --external-sources tools/{workflows,summary,releases,tests-that-call}.sh tools/release/*.sh
+	shellcheck --external-sources tools/{workflows,summary,releases}.sh .ci/run tools/release/*.sh
 else
 	missing "the shell script check" ShellCheck "install it, and put it on the PATH"
 fi

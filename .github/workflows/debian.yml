@@ -12,7 +12,7 @@ permissions:
 jobs:
   make:
     runs-on: ubuntu-latest
-    timeout-minutes: 90
+    timeout-minutes: 120
     container:
       image: golang:1.27-trixie
       options: --privileged --init

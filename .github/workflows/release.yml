@@ -24,12 +24,16 @@ jobs:
     needs: tag
     uses: ./.github/workflows/test.yml
 
+  test-all:
+    needs: tag
+    uses: ./.github/workflows/nightly.yml
+
   install:
     needs: tag
     uses: ./.github/workflows/install.yml
 
   publish:
-    needs: [test, install]
+    needs: [test, test-all, install]
     permissions:
       contents: write
       packages: write

@@ -11,13 +11,8 @@ permissions:
 
 jobs:
   test:
-    strategy:
-      fail-fast: false
-      matrix:
-        target: [test, lint, test-race, test-commands, test-sim, test-e2e, test-browser, test-releases, test-parity, test-tools]
     uses: ./.github/workflows/debian.yml
-    with:
-      target: ${{ matrix.target }}
+    with: {target: ci}
 
   govulncheck:
     runs-on: ubuntu-latest

@@ -1,4 +1,4 @@
-# Finds what breaks without a commit: a new Ollama, a new operating system, or a new vulnerability. It also runs what is too slow for each push.
+# Finds what breaks without a commit: a new Ollama, a new operating system, or a new vulnerability. It also runs what is too slow for each night.
 name: Weekly
 
 on:

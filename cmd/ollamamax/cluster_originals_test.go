@@ -136,7 +136,7 @@ func staysUnless(condition bool, other fate) fate {
 }
 
 func TestAnOriginalSurvivesEveryCommandThroughEveryWayIn(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	needsNoService(t)
 	for _, way := range allWays {
 		for _, command := range commandsOf[way] {

@@ -25,7 +25,7 @@ func stallUntilAvoided(c *clustertest.Cluster, stalled, viewer *clustertest.Node
 }
 
 func TestALateHeartbeatChangesRoutingButRaisesNoAlarm(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Start(3)
 		leader, busy := c.Leader(), c.Followers()[0]

@@ -179,7 +179,7 @@ func TestFailoverCopiesOnlyWhatTheUserHasAgreedTo(t *testing.T) {
 }
 
 func TestTwoHundredModelsAreCopiedAFewAtATime(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	simulateFailover(t, func(l *library) {
 		const count = 200
 		for i := range count - 1 {

@@ -20,7 +20,7 @@ func pullFaults(n *clustertest.Node) (all, open []gjson.Result) {
 }
 
 func TestAFailedPullFromTheWebUIIsShownAsAFault(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for name, end := range map[string]func(l *library){
 		"until the model has arrived": func(l *library) {
 			l.Registry().Set(registrytest.Faults{})

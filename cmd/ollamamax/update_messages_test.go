@@ -50,7 +50,7 @@ func updateFault(n *clustertest.Node) gjson.Result {
 }
 
 func TestAFailedUpdateFromTheWebUIIsShownAsAFault(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for name, end := range map[string]func(l *library){
 		"until the model is updated": func(l *library) {
 			l.publish("m", 3)

@@ -294,7 +294,7 @@ func TestADownloadStopsWhenItsLastClientLeaves(t *testing.T) {
 }
 
 func TestADownloadOutlivesItsEntryNode(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for name, end := range map[string]func(*clustertest.Node){"killed": (*clustertest.Node).Kill, "stopped": (*clustertest.Node).Stop} {
 		t.Run(name, func(t *testing.T) {
 			simulateLibrary(t, func(l *library) {

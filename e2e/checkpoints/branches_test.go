@@ -50,7 +50,7 @@ func newAgents(d dice, c conversation) habit {
 }
 
 func TestFromTheThirdRequestOnOnlyWhatFollowsTheBranchIsProcessed(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 
 	for _, m := range []model{hybrid, sliding} {
@@ -90,7 +90,7 @@ func checkHabit(t *testing.T, o *ollama, n *node, what string, next habit) {
 }
 
 func TestAfterAnUnloadTheSecondRequestGains(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	t.Parallel()
 
@@ -113,7 +113,7 @@ func TestAfterAnUnloadTheSecondRequestGains(t *testing.T) {
 }
 
 func TestTheSavedTokensReachTheEntryNode(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	t.Parallel()
 

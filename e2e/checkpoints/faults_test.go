@@ -60,7 +60,7 @@ func checkResponses(t *testing.T, n *node, bodies []string, want []response) {
 }
 
 func TestAnEngineThatFailsTheExtraRequestStillServesTheClient(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	t.Parallel()
 
@@ -79,7 +79,7 @@ func TestAnEngineThatFailsTheExtraRequestStillServesTheClient(t *testing.T) {
 }
 
 func TestAnEngineThatIsKilledDuringTheExtraRequestCausesAFailover(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	t.Parallel()
 

@@ -43,7 +43,7 @@ func BenchmarkFirstToken(b *testing.B) {
 			b.ReportMetric(0, "ns/op")
 			b.ReportMetric(medianMS(alone[2:]), "ms-alone")
 			b.ReportMetric(medianMS(ours[2:]), "ms-node")
-			b.Logf("node / alone: %s; the second question took %v alone and %v through the node", besideGate(ratio, gate), alone[1], ours[1])
+			b.Logf("node / alone: %.3f; the second question took %v alone and %v through the node", ratio, alone[1], ours[1])
 			if ratio > gate {
 				b.Errorf("got %.2f of Ollama's time to the first token, want at most %.2f", ratio, gate)
 			}

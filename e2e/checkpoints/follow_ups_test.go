@@ -42,7 +42,7 @@ func (s *session) callTool(tokens int) conversation {
 }
 
 func TestFromTheSecondFollowUpOnOnlyTheLastResponseIsProcessed(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 
 	// Dense models need no checkpoints, but their templates drop the thinking too.
@@ -108,7 +108,7 @@ func (o *ollama) promptsBegun() int {
 }
 
 func TestAFollowUpInterruptsThePauseAndGetsTheSameResponse(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	t.Parallel()
 
@@ -124,7 +124,7 @@ func TestAFollowUpInterruptsThePauseAndGetsTheSameResponse(t *testing.T) {
 }
 
 func TestEveryFirstTokenAllowsCheckpoints(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 
 	// The tokenizer adds a first token. LFM2's renderer writes it too, and Qwen's does not.
@@ -141,7 +141,7 @@ func TestEveryFirstTokenAllowsCheckpoints(t *testing.T) {
 
 // Claude Code sends a system message behind each task, and Qwen3.8's renderer moves it before the task.
 func TestABranchIsFoundInALaterSystemMessage(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	t.Parallel()
 
@@ -185,7 +185,7 @@ func BenchmarkFollowUp(b *testing.B) {
 	b.ReportMetric(0, "ns/op")
 	b.ReportMetric(medianMS(times[alone.url()]), "ms-alone")
 	b.ReportMetric(medianMS(times[n.url()]), "ms-node")
-	b.Logf("node / alone: %s", besideGate(ratio, gate))
+	b.Logf("node / alone: %.3f", ratio)
 	if ratio > gate {
 		b.Errorf("got %.2f of Ollama's time to the first token, want at most %.2f", ratio, gate)
 	}

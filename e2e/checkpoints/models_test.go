@@ -10,7 +10,7 @@ import (
 
 // Equal texts through a node prove something only if a wrong KV cache would change them.
 func TestAResponseDependsOnThePromptBeforeTheBranch(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 
 	for _, m := range []model{hybrid, sliding} {

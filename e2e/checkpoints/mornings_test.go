@@ -27,7 +27,6 @@ const (
 	toolTime = 50 * time.Millisecond
 
 	// These gates are ratios to the tokens of Ollama alone.
-	meanWaited     = 0.82
 	worstWaited    = 1.02
 	worstProcessed = 1.10
 )
@@ -326,5 +325,5 @@ func printMornings(mornings []*morning) {
 	for _, value := range logs {
 		sum += value
 	}
-	fmt.Printf("Waited for in %d mornings, as a geometric mean: %s\n", len(logs), besideGate(math.Exp(sum/float64(len(logs))), meanWaited))
+	fmt.Printf("Waited for in %d mornings, measured as a geometric mean: %.3f\n", len(logs), math.Exp(sum/float64(len(logs))))
 }

@@ -46,7 +46,7 @@ func seeds() (all []int) {
 }
 
 func TestSequencesCostNoMoreThanWithOllamaAlone(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "parity")
 	needPrograms(t)
 	var results report
 	t.Cleanup(func() { fmt.Print(results.String()) })
@@ -388,9 +388,7 @@ func (r *report) add(s *sequence, broken []string) {
 	}
 }
 
-// gates has the highest ratio that each kind may have in all. A few seeds cannot show that, so a miss is printed and fails no test.
-var gates = map[string]float64{agents.name: 0.80, rag.name: 0.80}
-
+// String lists measurements. Each sequence has been judged by itself.
 func (r *report) String() string {
 	var names []string
 	byKind := map[string][]*sequence{"all": r.sequences}
@@ -406,7 +404,7 @@ func (r *report) String() string {
 	}
 
 	var text strings.Builder
-	const row = "%-13s %5v %9v %9v %9v %9v %9v %7v  %-24s %s\n"
+	const row = "%-13s %5v %9v %9v %9v %9v %9v %7v  %-15s %s\n"
 	fmt.Fprintf(&text, "Prompt tokens that llama.cpp has processed:\n"+row,
 		"", "seeds", "alone", "floor", "waited", "processed", "reported", "loads", "waited / alone", "the worst")
 	slices.Sort(names)
@@ -417,24 +415,12 @@ func (r *report) String() string {
 		}
 		worst := slices.MaxFunc(byKind[name], func(a, b *sequence) int { return cmp.Compare(a.totals().ratio(), b.totals().ratio()) })
 		fmt.Fprintf(&text, row, name, len(byKind[name]), sum.alone, sum.floor, sum.ours, sum.ours+sum.paused, sum.saved,
-			fmt.Sprintf("%d/%d", sum.ourLoads, sum.aloneLoads), besideGate(sum.ratio(), gates[name]),
-			fmt.Sprintf("%s in seed %d", besideGate(worst.totals().ratio(), worstRatio), worst.seed))
+			fmt.Sprintf("%d/%d", sum.ourLoads, sum.aloneLoads), fmt.Sprintf("%.3f", sum.ratio()),
+			fmt.Sprintf("%.3f in seed %d", worst.totals().ratio(), worst.seed))
 	}
 
 	slices.Sort(r.failed)
 	fmt.Fprintf(&text, "%d of %d greedy texts parted at a near tie.\n", nearTies, requests)
 	fmt.Fprintf(&text, "%d of %d seeds were played to their end, and %d broke a rule: %v\n", len(r.sequences), len(seeds()), len(r.failed), r.failed)
 	return text.String()
-}
-
-// besideGate formats a ratio. A gate of 0 is none.
-func besideGate(ratio, gate float64) string {
-	switch {
-	case gate == 0:
-		return fmt.Sprintf("%.3f", ratio)
-	case ratio > gate:
-		return fmt.Sprintf("%.3f (gate %.2f MISSED)", ratio, gate)
-	default:
-		return fmt.Sprintf("%.3f (gate %.2f)", ratio, gate)
-	}
 }

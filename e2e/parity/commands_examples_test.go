@@ -1,9 +1,14 @@
 package parity
 
-import "testing"
+import (
+	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
+)
 
 // Few seeds draw a deletion on one machine after a create, an update or a second pull on another.
 func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
+	testenv.Tier(t, "parity")
 	install(t)
 	needMountNamespaces(t)
 
@@ -41,6 +46,7 @@ func TestExamplesOfDeletionsOnAnotherMachine(t *testing.T) {
 
 // Few seeds draw a command under the very name of an original or a pulled model, at the right node and with the right key.
 func TestExamplesOfCommandsThatSpareAModel(t *testing.T) {
+	testenv.Tier(t, "parity")
 	install(t)
 	needMountNamespaces(t)
 

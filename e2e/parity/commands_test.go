@@ -4,9 +4,12 @@ import (
 	"fmt"
 	"strings"
 	"testing"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 func TestOllamasCommandsEndAsWithOllamaAlone(t *testing.T) {
+	testenv.Tier(t, "parity")
 	install(t)
 	forEachSeed(t, func(t *testing.T, seed int) {
 		setup, steps := drawHome(seed)

@@ -7,6 +7,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
 // usualSetup is the newer Ollama and a node, both at their defaults.
@@ -14,6 +16,7 @@ var usualSetup = setup{maxWindow: 65536}
 
 // TestExamples has faults that random days and reviews have found, and that need a real Ollama.
 func TestExamples(t *testing.T) {
+	testenv.Tier(t, "parity")
 	install(t)
 	for name, test := range map[string]func(*testing.T){
 		"a refused photo does not count as a crash":                             refusedPhoto,

@@ -40,6 +40,7 @@ func TestMain(m *testing.M) {
 }
 
 func TestANodeIsNeverWorseThanOllamaAlone(t *testing.T) {
+	testenv.Tier(t, "parity", "ci")
 	install(t)
 	t.Cleanup(func() { t.Logf("%d of %d background jobs were paused", jobsPaused.Load(), jobsPlayed.Load()) })
 	forEachSeed(t, func(t *testing.T, seed int) {
@@ -83,7 +84,6 @@ var debugLines = regexp.MustCompile(`.* level=DEBUG .*\n`)
 
 // install fills the folder programs. An Ollama looks for its runner beside its own file, so it is copied.
 func install(t *testing.T) {
-	testenv.Long(t)
 	ollama := filepath.Join(os.Getenv("OLLAMAMAX_ENGINE"), "bin", "ollama")
 	if _, err := os.Stat(ollama); err != nil {
 		testenv.Missing(t, "Ollama 0.40 or later", "install it from https://ollama.com/download, and run `make test-all`")

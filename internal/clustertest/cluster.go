@@ -59,10 +59,10 @@ type Cluster struct {
 }
 
 // Run calls f in a bubble, with a Cluster that has no nodes yet. Then it stops everything, and fails if a goroutine remains.
-// Call t.Run and t.Parallel before Run: a bubble allows neither. The test counts as a long one: see testenv.Long.
+// Call t.Run and t.Parallel before Run: a bubble allows neither. The test counts as a long one: see testenv.Tier.
 func Run(t *testing.T, f func(t *testing.T, c *Cluster)) {
 	t.Helper()
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	RunShort(t, f)
 }
 

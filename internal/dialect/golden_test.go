@@ -70,7 +70,7 @@ func factsOf(c capture, recs [][]byte) (f facts) {
 // TestBrokenResponsesEndAsIfTheyHadNotBroken cuts each capture at every record, and writes the rest
 // from raw pieces, and from a replay with other ids and other cuts.
 func TestBrokenResponsesEndAsIfTheyHadNotBroken(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	all := captures(t)
 	llama := realReplies(t)["chatcompletions-llama-tool.stream"]
 	for _, to := range []Form{Chat, Responses, Messages} { // the gateway repairs translated streams too

@@ -13,7 +13,7 @@ import (
 )
 
 func TestTheOfficialSDKsAccumulateTranslatedStreams(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	t.Parallel()
 	clients := testenv.Clients(t)
 	type stream struct{ Route, Stream string }

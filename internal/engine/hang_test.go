@@ -113,7 +113,7 @@ func TestASlowResponseIsNoHang(t *testing.T) {
 }
 
 func TestASlowLenderIsNoHang(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	program(t, "--model", "m", "--port", "1")
 	lenders := func(work float64, gpus bool) func(*Engine) {
 		total := 0.

@@ -395,7 +395,7 @@ func TestABatchIsTranslatedPieceByPiece(t *testing.T) {
 }
 
 func TestOneTextThatNoEngineTakesGivesItsErrorInBoundedMemory(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	const refusal = `{"error":"the input length exceeds the context length"}`
 	texts := numberedTexts(100_000)
 	texts[99_000] += strings.Repeat(" a", 10_000)

@@ -89,7 +89,7 @@ func discarding(t *testing.T) http.Handler {
 }
 
 func TestARequestCostsAtMostFiveTimesItsSize(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	everybody := discarding(t)
 	restricted := as(cluster.Caller{User: "ann", Models: []string{"*"}}, everybody)
 	worst := 0.0
@@ -115,7 +115,7 @@ func TestARequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 }
 
 func TestACompressedRequestCostsAtMostFiveTimesItsText(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for _, s := range []shape{emptyMessages, longMessage, manyTools} {
 		body := s.of(4 << 20)
 		var small bytes.Buffer
@@ -137,7 +137,7 @@ func TestACompressedRequestCostsAtMostFiveTimesItsText(t *testing.T) {
 }
 
 func TestAFormCostsAtMostFiveTimesItsSize(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	const model = "--x\r\nContent-Disposition: form-data; name=model\r\n\r\nm\r\n"
 	for name, tc := range map[string]struct {
 		form   string
@@ -174,7 +174,7 @@ func TestABodyPastALimitIsRefusedWithTheLimit(t *testing.T) {
 }
 
 func TestAContinuedRequestCostsAtMostFiveTimesItsSize(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	const size = 8 << 20
 	nodes := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 20 })
 	streams := map[string]string{}

@@ -57,7 +57,7 @@ func (h *testCluster) resumed(t *testing.T, method string) (n float64) {
 }
 
 func TestABrokenResponseThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	h := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
 	for _, path := range generating {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)

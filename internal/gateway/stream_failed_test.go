@@ -355,7 +355,7 @@ func (s script) failurePoints(t *testing.T, form dialect.Form) (points [][]strin
 }
 
 func TestAFailedResponseIsResumedOrReportedAsFailed(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for _, s := range scripts {
 		for _, w := range allWays(s) {
 			t.Run(s.name+" "+w.String(), func(t *testing.T) {

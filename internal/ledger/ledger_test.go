@@ -201,7 +201,7 @@ func TestABurstWithinTheLimitWaitsInsteadOfFailing(t *testing.T) {
 }
 
 func TestStreamsTokensAndDaysAreLimitedToo(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	synctest.Test(t, func(t *testing.T) {
 		ctx, stop := context.WithCancel(t.Context())
 		all := threeLedgers(ctx, t, Config{})

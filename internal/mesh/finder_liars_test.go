@@ -114,7 +114,7 @@ func TestALiarWastesOnlyItsOwnTurns(t *testing.T) {
 }
 
 func TestOneHonestMemberIsEnoughInADHTFullOfLiars(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	t.Parallel()
 	c, outsider := scatter(t, 12), openHost(t, loopbackTCP, Deps{})
 	a, honest, known, moved := c.hosts[0], c.hosts[1], c.hosts[2], c.hosts[3]

@@ -302,7 +302,7 @@ func TestDisconnectDoesNotWaitForASilentPeer(t *testing.T) {
 }
 
 func TestARequestPassesABulkTransfer(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for _, write := range []int{16 << 10, 64 << 10, 1 << 20} {
 		for _, streams := range []int{1, 4} {
 			t.Run(fmt.Sprintf("%d streams write %d KiB", streams, write>>10), func(t *testing.T) {

@@ -120,7 +120,7 @@ func TestAStreamGoesOnThroughTheRelayWhenADirectConnectionComes(t *testing.T) {
 
 // The dial has real deadlines, and under the race detector the package has one thread. So no other test runs beside this one.
 func TestARelayThatDropsEverythingIsPassedOver(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	a, b, relays := relayedPair(t, 2)
 	relays[0].p2p.SetStreamHandler(proto.ProtoIDv2Hop, func(s network.Stream) { io.Copy(io.Discard, s) })
 	dialThrough(t, a, b, relays[1])

@@ -18,7 +18,7 @@ func limitDownloads(bytesPerSecond int64, nodes ...*member) {
 }
 
 func TestNodesShareTheDownloadLimit(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for name, hasLeader := range map[string]bool{"with a leader": true, "without a leader": false} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T) {

@@ -24,7 +24,7 @@ import (
 )
 
 func TestChecksBeginMinutesAfterTheStartAndComeAgainAfterADay(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	daily := func(c *Config) { c.CheckEvery = 24 * time.Hour }
 	synctest.Test(t, func(t *testing.T) {
 		w, s, dir := newStores(t), newShelf(t), t.TempDir()
@@ -140,7 +140,7 @@ func TestALastDamagedReplicaIsReportedAndNotServedAndNeverDeleted(t *testing.T) 
 }
 
 func TestADamagedBlobIsReplacedFromAMemberWithEveryNameThatUsesIt(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	synctest.Test(t, func(t *testing.T) {
 		w, good, bad := newStores(t), newShelf(t), newShelf(t)
 		weights, adapter, config, shared := random(1, 9<<20), random(2, 5<<20), []byte("{}"), random(3, 2<<20)
@@ -205,7 +205,7 @@ func TestADamagedBlobIsReplacedFromAMemberWithEveryNameThatUsesIt(t *testing.T) 
 }
 
 func TestACrashInTheMiddleOfARepairLosesNoModel(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for _, at := range []string{"delete m:latest", "delete twin:latest", "copy to m:latest"} {
 		t.Run(at, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

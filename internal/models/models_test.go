@@ -24,7 +24,7 @@ import (
 )
 
 func TestEightNodesGetAModelThatTheRegistrySendsOnce(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c", "d", "e", "f", "g", "h")
 		m := g.publish("m", some(9<<20, 1), some(2000, 2))
@@ -68,7 +68,7 @@ func TestCallersOfSeveralNodesShareOneTransfer(t *testing.T) {
 }
 
 func TestModelOfOneNodeReachesTheOthersThoughItsHolderDies(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	simulate(t, func(t *testing.T) {
 		g := newGroup(t, "a", "b", "c", "d")
 		g.cfg.Bandwidth = 24 << 20

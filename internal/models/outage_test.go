@@ -33,7 +33,7 @@ func breakOff(r *registrytest.Registry) {
 }
 
 func TestADownloadOutlastsAnOutageOfMinutes(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	weights := random(1, 13<<20)
 	withDownload(t, weights, func(t *testing.T, n *member, r *registrytest.Registry, req FetchRequest) {
 		breakOff(r)

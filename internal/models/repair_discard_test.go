@@ -10,7 +10,7 @@ import (
 )
 
 func TestARepairLeavesNoCopyOfAModelThatAUserHasDeletedMeanwhile(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	synctest.Test(t, func(t *testing.T) {
 		w, good, bad := newStores(t), newShelf(t), newShelf(t)
 		weights, adapter := random(1, 1<<10), random(2, 1<<10)

@@ -296,7 +296,7 @@ func moreTeams() (more []*team) {
 // Each team takes one of the three ways through the cluster. The sticky proxy's results vary by chance, so only the
 // measurement of figures compares with it.
 func TestAgentsWaitLessThanWithFewestConnections(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for i, tm := range slices.Concat(teams, badTeams) {
 		t.Run(tm.name, func(t *testing.T) {
 			ours, theirs := tm.measure(t, i%viaSticky, max(tm.runs, 1)), tm.measure(t, viaLeast, max(tm.runs, 1))

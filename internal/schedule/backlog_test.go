@@ -13,7 +13,7 @@ import (
 )
 
 func TestTenThousandWaitingRequestsKeepAllNodesBusy(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	synctest.Test(t, func(t *testing.T) {
 		const requests = 10_000
 		takes := map[cluster.NodeID]time.Duration{"fast": time.Second, "slow": 4 * time.Second}

@@ -59,7 +59,7 @@ func TestASlowOllamaWithTwoSlotsGetsNoLongQueue(t *testing.T) {
 }
 
 func TestTwoEnginesWithManySlotsAreBothFilledSoon(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for _, a := range kindsOfResponses {
 		t.Run(a.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

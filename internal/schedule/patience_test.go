@@ -13,7 +13,7 @@ import (
 )
 
 func TestARequestWaitsOnlyForAStartingEngineThatCouldServeIt(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	starting := func(n *cluster.Node) *cluster.Node {
 		n.Engine.Condition = cluster.EngineStarting
 		return n

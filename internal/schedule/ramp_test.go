@@ -168,7 +168,7 @@ var (
 )
 
 func TestAnEngineIsUsedFullyInItsFirstMinute(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	const seen = 15 * time.Second // the rest of the minute is like the end of this time
 	test := func(t *testing.T, e *pool, gateway *Scheduler) {
 		share := e.run(gateway, cap(e.slots), seen)
@@ -183,7 +183,7 @@ func TestAnEngineIsUsedFullyInItsFirstMinute(t *testing.T) {
 }
 
 func TestMoreClientsThanSlotsKeepAllSlotsBusy(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	inPool(t, bothKinds, 6, kindsOfResponses, func(t *testing.T, e *pool, gateway *Scheduler) {
 		share := e.run(gateway, 16, 40*time.Second)
 		e.most.Store(0)

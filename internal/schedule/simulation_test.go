@@ -323,7 +323,7 @@ func (f *figures) summary() (mean, p99, first float64) {
 }
 
 func TestResponsesComeSoonerThanThroughAPlainProxy(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	lines := make([]string, len(workloads))
 	t.Run("simulated", func(t *testing.T) {
 		for i, w := range workloads {

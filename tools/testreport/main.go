@@ -1,5 +1,5 @@
-// Command testreport runs a `go test -json` command. It prints a line for each package, the progress of slow ones, and the output of
-// the tests that did not pass.
+// Command testreport runs a `go test -json` command. It prints a line for each package, the progress of slow ones, the output of
+// the tests that did not pass, and the slowest tests. With -hang, it stops a test that hangs, and prints its name and its goroutines.
 //
 // It also appends a line "RESULT<tab>PACKAGE<tab>TEST" for each test to the file in OLLAMAMAX_RESULTS, which tools/summary.sh reads.
 // The result is pass, fail or skip, or left for a test that another tier must run. A failed test also gets some lines
@@ -11,30 +11,26 @@ import (
 	"cmp"
 	"encoding/json"
 	"errors"
+	"flag"
 	"fmt"
 	"io"
 	"os"
 	"os/exec"
-	"slices"
-	"strings"
+	"os/signal"
+	"syscall"
 	"time"
 )
 
-const (
-	progressEvery = 30 * time.Second
-	excerptLines  = 20
-	// leftToAnotherTier is what internal/lib/testenv says when it skips a long test.
-	leftToAnotherTier = "`make test-all` runs this test"
-)
-
 func main() {
-	if err := run(os.Args[1:]); err != nil {
+	hang := flag.Duration("hang", 0, "fail a test that has run this long without beginning or ending a subtest; 0 sets no limit")
+	flag.Parse()
+	if err := run(flag.Args(), *hang, os.Stdout); err != nil {
 		fmt.Fprintln(os.Stderr, "testreport:", err)
 		os.Exit(1)
 	}
 }
 
-func run(command []string) error {
+func run(command []string, hang time.Duration, out io.Writer) error {
 	if len(command) == 0 {
 		return errors.New("name a command, such as: go test -json ./internal")
 	}
@@ -44,9 +40,15 @@ func run(command []string) error {
 	}
 	defer results.Close()
 
+	// In a process group of its own, the command's test programs can be signalled without the shell and make around us.
+	// The terminal's signals then reach only us, so we pass them on.
+	signals := make(chan os.Signal, 1)
+	signal.Notify(signals, syscall.SIGINT, syscall.SIGQUIT, syscall.SIGTERM, syscall.SIGHUP)
+	defer signal.Stop(signals)
 	cmd := exec.Command(command[0], command[1:]...)
+	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Stderr = os.Stderr
-	events, err := cmd.StdoutPipe()
+	stdout, err := cmd.StdoutPipe()
 	if err != nil {
 		return err
 	}
@@ -54,110 +56,73 @@ func run(command []string) error {
 		return err
 	}
 
-	report(events, os.Stdout, results)
-	return cmd.Wait()
+	// A signal fails only if the group has ended already.
+	signalAll := func(s os.Signal) { _ = syscall.Kill(-cmd.Process.Pid, s.(syscall.Signal)) }
+	hangErr := follow(stdout, newReporter(out, results), hang, signals, signalAll)
+	return cmp.Or(hangErr, cmd.Wait())
 }
 
 // event is a line of `go test -json`.
 type event struct {
-	Time    time.Time
 	Action  string
 	Package string
 	Test    string
 	Output  string
+	Key     string  // of an attribute
+	Elapsed float64 // in seconds
 }
 
-type reporter struct {
-	out     io.Writer
-	results io.Writer
-
-	pending map[string][]event // each package's output, without that of the tests that have passed or were skipped
-	passed  int
-	shownAt time.Time
+func (e event) isEnd() bool {
+	return e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
 }
 
-func report(events io.Reader, out, results io.Writer) {
-	r := reporter{out: out, results: results, pending: map[string][]event{}}
-	lines := bufio.NewReader(events)
+// follow reports the events until they end. It returns an error if a test has hung.
+func follow(stdout io.Reader, r *reporter, hang time.Duration, signals <-chan os.Signal, signalAll func(os.Signal)) (err error) {
+	events := readEvents(stdout)
+	watch := watchdog{}
+	checks := time.Tick(hang / 20)
 	for {
-		line, err := lines.ReadBytes('\n')
-		var e event
-		if json.Unmarshal(line, &e) == nil {
+		select {
+		case e, ok := <-events:
+			if !ok {
+				r.printSlowest()
+				return err
+			}
+			watch.add(e, time.Now())
 			r.add(e)
-		} else {
-			fmt.Fprintf(out, "%s", line)
-		}
-		if err != nil {
-			return
+
+		case s := <-signals:
+			signalAll(s)
+
+		case now := <-checks:
+			if hung, ok := watch.stillSince(now.Add(-hang)); ok {
+				err = fmt.Errorf("%s has hung for %v: its goroutines are above", hung, hang)
+				r.failHung(hung, err)
+				// A Go program prints its goroutines and exits, and `go test` begins no further package.
+				signalAll(syscall.SIGQUIT)
+				checks = nil
+			}
 		}
 	}
 }
 
-func (r *reporter) add(e event) {
-	isEnd := e.Action == "pass" || e.Action == "fail" || e.Action == "skip"
-	switch {
-	case e.Action == "build-output":
-		fmt.Fprint(r.out, e.Output)
-	case e.Action == "output" && !strings.HasPrefix(e.Output, "=== "):
-		r.pending[e.Package] = append(r.pending[e.Package], e)
-	case isEnd && e.Test != "":
-		r.endTest(e)
-	case isEnd:
-		r.endPackage(e)
-	}
-}
-
-func (r *reporter) endTest(e event) {
-	var output strings.Builder
-	r.pending[e.Package] = slices.DeleteFunc(r.pending[e.Package], func(line event) bool {
-		if line.Test == e.Test {
-			output.WriteString(line.Output)
+// readEvents turns a line that is no JSON into an event with output that is always shown.
+func readEvents(stdout io.Reader) <-chan event {
+	events := make(chan event)
+	go func() {
+		defer close(events)
+		lines := bufio.NewReader(stdout)
+		for {
+			line, err := lines.ReadBytes('\n')
+			var e event
+			if json.Unmarshal(line, &e) != nil {
+				e = event{Action: "build-output", Output: string(line)}
+			}
+			events <- e
+			if err != nil {
+				return
+			}
 		}
-		return line.Test == e.Test
-	})
-
-	result := e.Action
-	switch {
-	case result == "fail":
-		fmt.Fprint(r.out, output.String())
-		for _, line := range excerpt(output.String()) {
-			fmt.Fprintf(r.results, "said\t%s\t%s\t%s\n", e.Package, e.Test, line)
-		}
-	case result == "skip" && strings.Contains(output.String(), leftToAnotherTier):
-		result = "left"
-	case result == "pass" && !strings.Contains(e.Test, "/"):
-		r.passed++
-	}
-	fmt.Fprintf(r.results, "%s\t%s\t%s\n", result, e.Package, e.Test)
-
-	r.shownAt = cmp.Or(r.shownAt, e.Time)
-	if e.Time.Sub(r.shownAt) >= progressEvery {
-		fmt.Fprintf(r.out, "    %d tests have passed so far\n", r.passed)
-		r.shownAt = e.Time
-	}
-}
-
-// excerpt returns the lines that most likely say why a test has failed. They come before the logs that the harness of e2e appends.
-func excerpt(output string) []string {
-	lines := strings.Split(strings.TrimRight(output, "\n"), "\n")
-	if logs := slices.IndexFunc(lines, func(line string) bool { return strings.HasSuffix(line, " wrote:") }); logs > 0 {
-		lines = lines[:logs]
-	}
-	return lines[max(0, len(lines)-excerptLines):]
-}
-
-// endPackage prints a package's verdict. After a panic or a timeout, the pending output also has the tests that never ended.
-func (r *reporter) endPackage(e event) {
-	for _, line := range r.pending[e.Package] {
-		if e.Action == "fail" || strings.HasPrefix(line.Output, "ok ") {
-			fmt.Fprint(r.out, line.Output)
-		}
-	}
-
-	// After a timeout or a panic in a goroutine, no single test has failed.
-	if e.Action == "fail" {
-		fmt.Fprintf(r.results, "fail\t%s\t\n", e.Package)
-	}
-	delete(r.pending, e.Package)
-	r.shownAt = e.Time
+	}()
+	return events
 }

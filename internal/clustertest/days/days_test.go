@@ -18,7 +18,9 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
 	"testing"
+	"time"
 
 	"github.com/ollamamax/ollamamax/internal/clustertest/seeds"
 )
@@ -60,6 +62,30 @@ func TestManySeeds(t *testing.T) {
 		fmt.Println(r)
 	}
 	printSummary(os.Stdout, results)
+	fmt.Printf("\nThe means, percentiles and counts are only measurements, unless %d or more basic households are played.\n", enoughHouseholds)
+	for _, miss := range missedGates(results) {
+		t.Error(miss)
+	}
+}
+
+func TestAMeanIsJudgedOnlyInEnoughHouseholds(t *testing.T) {
+	for name, tc := range map[string]struct {
+		households int
+		percent    time.Duration // of the wait with Ollama alone, on the first day
+		want       int
+	}{
+		"no loss":                        {enoughHouseholds, 100, 0},
+		"a small loss everywhere":        {enoughHouseholds, 110, 1},
+		"a small loss in few households": {enoughHouseholds - 1, 110, 0},
+		"a large loss in one household":  {1, 200, 1},
+	} {
+		r := &result{Kind: basic}
+		r.Alone[0].Wait = 100 * time.Second
+		r.Node[0].Wait = tc.percent * time.Second
+		if got := missedGates(slices.Repeat([]*result{r}, tc.households)); len(got) != tc.want {
+			t.Errorf("%s: got the missed gates %q, want %d", name, got, tc.want)
+		}
+	}
 }
 
 // result is what the days of one household have cost.

@@ -38,6 +38,9 @@ var gates = []struct {
 // countGate limits the node's loads, timeouts and truncations in all basic households, as a multiple of Ollama's.
 const countGate = 1.05
 
+// enoughHouseholds is the least number of basic households whose means, percentiles and counts are judged.
+const enoughHouseholds = 100
+
 func totalWait(c cost) time.Duration { return c.Wait }
 
 func longestWait(c cost) time.Duration { return c.Longest }
@@ -91,18 +94,37 @@ func (d distribution) String() string {
 	return fmt.Sprintf("%.2f / %.2f / %.2f (n=%d, seed %d)", d.mean, d.p95, d.worst, d.households, d.worstSeed)
 }
 
-// verdict returns a gate with whether a value meets it.
-func verdict(got, limit float64) string {
-	if limit == 0 {
-		return "-"
+// missedGates returns a line for each gate that the basic households miss. With too few of them, only the worst is judged.
+func missedGates(results []*result) (missed []string) {
+	check := func(what string, got, limit float64) {
+		if limit > 0 && got > limit {
+			missed = append(missed, fmt.Sprintf("%s: got %.3f times that of Ollama alone, want at most %.2f", what, got, limit))
+		}
 	}
-	if got > limit {
-		return fmt.Sprintf("%.2f MISSED", limit)
+
+	results = slices.DeleteFunc(slices.Clone(results), func(r *result) bool { return r.Kind != basic })
+	for _, g := range gates {
+		got := g.distribution(results)
+		check(fmt.Sprintf("%s, the wait in seed %d", g.name, got.worstSeed), got.worst, g.limits.worst)
 	}
-	return fmt.Sprintf("%.2f met", limit)
+	if len(results) < enoughHouseholds {
+		return missed
+	}
+
+	for _, g := range gates {
+		got := g.distribution(results)
+		check(g.name+", the mean", got.mean, g.limits.mean)
+		check(g.name+", the 95th percentile", got.p95, g.limits.p95)
+	}
+
+	node, alone := totals(results)
+	check("the number of loads", float64(node.Loads)/float64(alone.Loads), countGate)
+	check("the number of timeouts", float64(node.Timeouts)/float64(alone.Timeouts), countGate)
+	check("the number of truncations", float64(node.Truncated)/float64(alone.Truncated), countGate)
+	return missed
 }
 
-// printSummary prints the gates and the habits of the basic households, and then a row for each kind.
+// printSummary prints the figures and the habits of the basic households, and then a row for each kind.
 func printSummary(out io.Writer, results []*result) {
 	byKind := map[kind][]*result{}
 	for _, r := range results {
@@ -114,7 +136,7 @@ func printSummary(out io.Writer, results []*result) {
 	fmt.Fprintln(w, "\nThe wait through a node, divided by that with Ollama alone: geometric mean / 95th percentile / worst.")
 	fmt.Fprintln(w, "Each figure names its number of households and its worst seed. Counts are node : Ollama alone.")
 	if len(byKind[basic]) > 0 {
-		printGates(w, byKind[basic])
+		printFigures(w, byKind[basic])
 		printHabits(w, byKind[basic])
 	}
 
@@ -129,21 +151,11 @@ func printSummary(out io.Writer, results []*result) {
 	}
 }
 
-func printGates(w io.Writer, results []*result) {
-	fmt.Fprintln(w, "\nbasic households\tfigure\tgates")
+func printFigures(w io.Writer, results []*result) {
+	fmt.Fprintln(w, "\nbasic households\tfigure")
 	for _, g := range gates {
-		got := g.distribution(results)
-		fmt.Fprintf(w, "%s\t%v\t%s / %s / %s\n",
-			g.name, got, verdict(got.mean, g.limits.mean), verdict(got.p95, g.limits.p95), verdict(got.worst, g.limits.worst))
+		fmt.Fprintf(w, "%s\t%v\n", g.name, g.distribution(results))
 	}
-
-	printCount := func(name string, node, alone int64) {
-		fmt.Fprintf(w, "%s\t%d : %d\t%s\n", name, node, alone, verdict(float64(node)/float64(alone), countGate))
-	}
-	node, alone := totals(results)
-	printCount("loads", node.Loads, alone.Loads)
-	printCount("timeouts", node.Timeouts, alone.Timeouts)
-	printCount("truncated", node.Truncated, alone.Truncated)
 }
 
 func printHabits(w io.Writer, results []*result) {

@@ -77,7 +77,7 @@ var promptForms = []struct{ path, body string }{
 }
 
 func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	contexts := []int{4096, 32768, 131072}
 	random := rand.New(rand.NewPCG(28, 3))
 	answered := map[string]int{}

@@ -29,7 +29,7 @@ var hour = day{
 }
 
 func TestAnHourOfOrdinaryDaysMarksNoNodeDeadAndAbortsNoResponse(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	t.Parallel()
 	const machines = 3
 	alone := hour.run(t, 0)

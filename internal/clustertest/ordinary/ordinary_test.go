@@ -271,7 +271,7 @@ var days = []day{
 }
 
 func TestNothingBreaksOnAnOrdinaryDay(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for _, d := range days {
 		t.Run(d.promise, func(t *testing.T) {
 			t.Parallel()

@@ -15,7 +15,7 @@ import (
 const tolerated = 1.1
 
 func TestAnEngineThatReportsAbsurdFiguresDoesLittleHarm(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	times := func(d time.Duration) func(*cluster.Outcome) {
 		return func(o *cluster.Outcome) { o.Load, o.Prefill, o.Eval, o.Total = d, d, d, d }
 	}
@@ -63,7 +63,7 @@ func flapping(machine int, period, until float64) (events []event) {
 }
 
 func TestANodeThatFlapsDoesLittleHarm(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for _, period := range []float64{3, 10, 30, 100, 300} {
 		for _, users := range []int{1, 3} {
 			d := fixedDraw(1, gpus(2, 1)).add(clients{count: users, requests: 400 / users, pause: 5}).during(flapping(1, period, 6000/float64(users))...)
@@ -79,7 +79,7 @@ func TestANodeThatFlapsDoesLittleHarm(t *testing.T) {
 }
 
 func TestFiveHundredModelsAreServedInBoundedMemory(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	d := fixedDraw(500, gpus(1, 1, 2))
 	for i := range d.models {
 		d.models[i].load, d.models[i].gap = 0.5, 0.001

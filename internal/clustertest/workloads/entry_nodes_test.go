@@ -18,7 +18,7 @@ func (d *draw) rotate() *draw {
 }
 
 func TestOneUserLosesNothingByChangingTheEntryNode(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	d := fixedDraw(1, gpus(1, 2, 3)).add(clients{count: 1, requests: 200, pause: 0.05}).rotate()
 	alone := *d
 	alone.machines = d.machines[:1]

@@ -11,7 +11,7 @@ import (
 
 // No node is better than the first one, so the cluster can only add to that node's response times.
 func TestMoreNodesCostOneUserAtMostTwoPercent(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	cpu := machine{generate: 10, prefill: 40, disk: 1, slots: 1, memory: 64e9}
 	questions := clients{count: 1, requests: 300, pause: 10}
 	documents := clients{count: 1, requests: 300, pause: 10, promptTokens: 20_000}
@@ -42,7 +42,7 @@ func TestMoreNodesCostOneUserAtMostTwoPercent(t *testing.T) {
 }
 
 func TestARareModelDoesNotStarveBesideABatchJob(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for name, machines := range map[string][]machine{"one node": gpus(1), "three nodes": gpus(1, 1, 3)} {
 		d := fixedDraw(2, machines).add(clients{count: 10, requests: 40}).add(clients{count: 1, requests: 3, model: 1, begin: 60, pause: 60})
 		t.Run(name, func(t *testing.T) {

@@ -83,7 +83,7 @@ func oneUserSeeds(first uint64, count int) []uint64 {
 }
 
 func TestOneUserFindsAMuchFasterMachineUnlessItIsOffLimits(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	const requests = 300
 	for _, s := range situations {
 		d := fixedDraw(1, gpus(3, 1)).add(clients{count: 1, requests: requests, pause: 10})

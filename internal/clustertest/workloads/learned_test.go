@@ -9,7 +9,7 @@ import (
 )
 
 func TestWrongRestoredSpeedsDoLittleHarm(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for name, falsify := range map[string]func(slower, faster *schedule.Speed){
 		"swapped":                       func(slower, faster *schedule.Speed) { slower.Node, faster.Node = faster.Node, slower.Node },
 		"the slower node seems instant": func(slower, _ *schedule.Speed) { slower.Token, slower.Prefill = 1e-6, 1e-9 },
@@ -34,7 +34,7 @@ func TestWrongRestoredSpeedsDoLittleHarm(t *testing.T) {
 
 // The second model is used only at first, so nothing corrects what the first one's samples do to its speed.
 func TestLearnedSpeedsDoNotDrift(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for _, period := range []float64{10, 100} {
 		for _, users := range []int{1, 4} {
 			d := fixedDraw(2, gpus(1)).during(flapping(0, period, 8000)...)

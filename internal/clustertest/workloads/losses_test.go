@@ -7,7 +7,7 @@ import (
 )
 
 func TestEverydaySituationsDoNotLoseToLeastConnections(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	warmUp := clients{count: 4, requests: 4}
 	withSlots := func(slots int, machines []machine) []machine {
 		for i := range machines {
@@ -53,7 +53,7 @@ func (d *draw) arrive(rate float64, gateways int) *draw {
 }
 
 func TestFiveGatewaysDoNotUndoEachOthersLoads(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	d := fixedDraw(2, gpus(0.3, 0.25, 0.38, 0.33, 0.33)).arrive(2.9, 5)
 	d.models[0].load, d.models[1].load = 0.5, 0.5
 	if loads := playSchedulers(t, d).loads; loads > len(d.sessions)*3/10 {

@@ -23,7 +23,7 @@ func (d *draw) withSystemPrompt(tokens int) *draw {
 }
 
 func TestOneUserDoesNotGetStuckOnASlowerNode(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	questions := clients{count: 1, requests: 100, pause: 10}
 	chat := func(requests, turns int, pause float64) clients {
 		return clients{count: 1, requests: requests, turns: turns, pause: pause, promptTokens: 200}

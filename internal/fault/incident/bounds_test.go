@@ -76,7 +76,7 @@ func TestAPeerThatInventsModelsHidesNoOtherFault(t *testing.T) {
 }
 
 func TestTenThousandIncidentsInAMinuteAreBounded(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	t.Parallel()
 	names := make([]string, 20)
 	for i := range names {

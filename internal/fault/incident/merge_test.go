@@ -38,7 +38,7 @@ func TestNothingIsOverOrNewBecauseThisMachineSlept(t *testing.T) {
 
 // TestManySymptomsAreOneIncident shows what is open after each step, and how many incidents there were in the end.
 func TestManySymptomsAreOneIncident(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	t.Parallel()
 	type step struct {
 		do   func(*world)

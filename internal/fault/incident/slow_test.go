@@ -66,7 +66,7 @@ func (e *engine) pace(usual float64) []cluster.Pace {
 // TestOneEngineOfEightThatIsTwiceAsSlowIsFound runs clusters of unequal machines for ten minutes each. In every second cluster, one engine
 // becomes twice as slow.
 func TestOneEngineOfEightThatIsTwiceAsSlowIsFound(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	t.Parallel()
 	const clusters = 120
 	random := rand.New(rand.NewPCG(14, 5))

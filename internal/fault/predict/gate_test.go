@@ -99,7 +99,7 @@ var shapes = []struct {
 
 // TestFaultsArePredicted is the gate: 600 faults that take from ten minutes to a day, and 600 ordinary days.
 func TestFaultsArePredicted(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	t.Parallel()
 	r := rand.New(rand.NewPCG(1, 2))
 	var all []story

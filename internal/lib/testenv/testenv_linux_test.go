@@ -23,7 +23,7 @@ func TestEveryRunListsItsMissingPartsAndCIFails(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	tests := "tools/summary.sh '" + program + "' -test.run Sample"
+	tests := "tools/summary.sh '" + program + "' -test.run SampleWithAMissingPart"
 
 	const list = "Needs a part: get it\n    TestSampleWithAMissingPart\n\n0 tests passed in "
 	if text, err := shell(dir, "SAMPLE=1 "+tests); err != nil || !strings.Contains(text, list) {

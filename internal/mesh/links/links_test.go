@@ -149,7 +149,7 @@ func (l *line) copyTo(m *Meter, nodes int, pause time.Duration) {
 }
 
 func TestTransfersFillALinkButNotItsBuffer(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	for name, c := range map[string]struct {
 		rate        float64
 		trip, queue time.Duration

@@ -22,7 +22,7 @@ const (
 // The bubble's clock stands still while a goroutine computes. So only the rate limits count, and not the speed of
 // this machine. Two controls show that the limits work: one node that fetches alone, and eight nodes that know only the first source.
 func TestEightNodesCopyABlobInLessThanTwiceTheTimeOfOne(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	one := spread(t, 1, true)
 	together := spread(t, 8, true)
 	apart := spread(t, 8, false)

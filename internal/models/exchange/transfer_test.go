@@ -214,7 +214,7 @@ func TestASlowConnectionIsNoFailure(t *testing.T) {
 
 // The fetching node serves inference at the same time, so its own rate limit is low.
 func TestALowOwnRateLimitIsNotTheSourcesFault(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	for name, c := range map[string]struct {
 		in      int64
 		sources int

@@ -145,7 +145,7 @@ func mayGetReplica(n *cluster.Node) bool {
 }
 
 func TestRandomHomesUseTheirBestGPUAndNeverCopyBack(t *testing.T) {
-	testenv.Long(t)
+	testenv.Tier(t, "long")
 	const homes, hours, calmHours = 1000, 60, 8
 	forBetterGPU := 0
 	for seed := range uint64(homes) {

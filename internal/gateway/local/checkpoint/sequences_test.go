@@ -65,7 +65,7 @@ func (h *household) step(kind int) {
 
 func TestNoSequenceCostsMoreThanWithOllamaAlone(t *testing.T) {
 	seeds := uint64(40)
-	if testenv.RunsLong() {
+	if testenv.Wants("long") {
 		seeds = 300
 	}
 

@@ -18,7 +18,7 @@ func TestEveryOrderOfTwoCallsKeepsTheRules(t *testing.T) {
 }
 
 func TestEveryOrderOfThreeCallsKeepsTheRules(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	checkOrders(t, scope{kinds: allKinds, calls: 3})
 	if !testing.Short() {
 		checkOrders(t, scope{kinds: allKinds, calls: 2, upsets: 2})
@@ -27,7 +27,7 @@ func TestEveryOrderOfThreeCallsKeepsTheRules(t *testing.T) {
 
 // Each call multiplies the states by about twenty. So the longest orders draw on groups of kinds that affect each other.
 func TestEveryOrderOfFourCallsKeepsTheRules(t *testing.T) {
-	testenv.Computes(t)
+	testenv.Tier(t, "heavy")
 	if testing.Short() {
 		t.Skip("the search takes too long for -short")
 	}
