@@ -16,6 +16,7 @@ const (
 	EmbeddingsRoute    = "/v1/embeddings"
 
 	CompactRoute        = "/v1/responses/compact"
+	CountTokensRoute    = "/v1/messages/count_tokens"
 	SystemOneRoute      = "/v1/systemone"
 	TranscriptionsRoute = "/v1/audio/transcriptions"
 	SpeechRoute         = "/v1/audio/speech"
@@ -129,7 +130,7 @@ var routes = []Route{
 	{"/completion", Infers, AlwaysProbed, Completes},
 	{"/infill", Infers, AlwaysProbed, Completes},
 
-	{"/v1/messages/count_tokens", Inspects, AlwaysProbed, 0},
+	{CountTokensRoute, Inspects, AlwaysProbed, 0},
 	{"/v1/responses/input_tokens", Inspects, AlwaysProbed, 0},
 	{"/tokenize", Inspects, AlwaysProbed, Exact},
 	{"/detokenize", Inspects, AlwaysProbed, Exact},

@@ -22,6 +22,7 @@ import (
 //   - A request of a --no-fallback key loses Ollama's built-in web search tool.
 //   - A long non-streaming request is sent as a stream, which is then aggregated into the body that the engine would have sent.
 //   - A request for a split model loses the options that would reload it, such as num_ctx.
+//   - A name that the header X-Ollama-Models maps to a model is replaced by that model's.
 //   - An alias is replaced by its model's name. An engine other than Ollama gets its own name for the model.
 //   - A request for an alias gets the alias's default for thinking, unless the client has chosen or the engine's model cannot think.
 //   - If the API key is restricted to some models, the request loses the fields that are not known to be safe.

@@ -19,7 +19,7 @@ import (
 
 // A relay is the gateway of `ollamamax connect`. It runs outside the cluster, and treats the cluster's entry nodes as its engines. It runs
 // the same failover loop, but only for a lost connection. An entry node has already scheduled, hedged and retried, so its errors are final,
-// and its silence is no failure. The relay changes no body. Two headers give it what it needs to resume a response.
+// and its silence is no failure. The relay changes a body only for modelsHeader. Two headers give it what it needs to resume a response.
 
 const (
 	// seedHeader has the seed that a node is to use if it adds one, so that a second entry node adds the same.
@@ -117,7 +117,12 @@ func (g *Gateway) readForRelay(x *exchange) (*request, error) {
 
 	// If the body is invalid, the entry node reports what is wrong.
 	reserve := func(more int64) error { return g.bodies.reserve(x, int64(len(body))+more, "") }
-	_ = d.readJSON(x.r, body, reserve)
+	if d.readJSON(x.r, body, reserve) == nil {
+		// A response may be resumed on a route that does not read this header.
+		if err := d.resolveModelsHeader(x.r.Header); err != nil {
+			return nil, err
+		}
+	}
 	d.Loads = dialect.DialectOf(d.Path) == dialect.OllamaDialect && !d.fields.HasPrompt()
 	d.Translations = dialect.TranslationTargets(d.Path, d.has(dialect.RawPrompt))
 	x.setModel(d.Model)

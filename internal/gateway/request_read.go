@@ -53,6 +53,10 @@ func (g *Gateway) complete(x *exchange, d *draft) error {
 		return err
 	}
 
+	if err := d.resolveModelsHeader(x.r.Header); err != nil {
+		return err
+	}
+
 	// A request that may go to a fallback provider is sent uncompressed, because the provider's quota check must read its token limit.
 	if d.encoding != "" && x.hasFallbackPermit() {
 		d.setText(d.text)

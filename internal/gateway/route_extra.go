@@ -38,7 +38,7 @@ func (g *Gateway) forwardExtra(x *exchange) {
 		req = req.forModel(name)
 	}
 
-	if g.countRequest(x) {
+	if g.countRequest(x) && !g.estimateTokens(x, req) {
 		g.dispatch(x, req)
 	}
 }

@@ -36,6 +36,7 @@ func (g *Gateway) outgoing(ctx context.Context, x *exchange, req *request) *http
 		Header:     make(http.Header, len(x.r.Header)),
 	}).WithContext(ctx)
 	copyHeader(out.Header, x.r.Header)
+	dropUnknownOllamaHeaders(cluster.CallerOf(x.r.Context()), out.Header)
 	out.Header["X-Request-Id"] = []string{x.id}
 	g.passTrace(x, out)
 
