@@ -80,8 +80,8 @@ func TestAMeanIsJudgedOnlyInEnoughHouseholds(t *testing.T) {
 		"a large loss in one household":  {1, 200, 1},
 	} {
 		r := &result{Kind: basic}
-		r.Alone[0].Wait = 100 * time.Second
-		r.Node[0].Wait = tc.percent * time.Second
+		r.Alone[0].ByHabit = map[habit]time.Duration{allHabits[0]: 100 * time.Second}
+		r.Node[0].ByHabit = map[habit]time.Duration{allHabits[0]: tc.percent * time.Second}
 		if got := missedGates(slices.Repeat([]*result{r}, tc.households)); len(got) != tc.want {
 			t.Errorf("%s: got the missed gates %q, want %d", name, got, tc.want)
 		}
