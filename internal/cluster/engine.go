@@ -80,6 +80,7 @@ const (
 	CauseNoEntrance  Cause = "no_entrance"  // the node listens nowhere that the engine could reach
 	CauseFirewall    Cause = "firewall"     // the node listens for the engine, and nothing arrives
 	CauseEngineProxy Cause = "engine_proxy" // the engine sends its requests for the node to a proxy
+	CauseOldEngine   Cause = "old_engine"   // the engine is too old to use the node's registry
 )
 
 // Called returns what users call the engine's program, such as "ollama" or "vLLM".

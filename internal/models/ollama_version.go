@@ -112,3 +112,9 @@ func readRequires(r io.Reader, config manifest.Blob) string {
 	}
 	return cluster.ParseRequires(gjson.GetBytes(data, "requires").Str)
 }
+
+// hasOutdatedOllama reports whether this node's engine is older than cluster.OldestOllama.
+func (m *Models) hasOutdatedOllama() bool {
+	self := m.deps.View().Node(m.deps.Self)
+	return self != nil && self.Engine.IsOutdated()
+}

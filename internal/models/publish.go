@@ -320,7 +320,7 @@ func (m *Models) publishNow() {
 		Deletions:  m.inventory.deletions(),
 		Loss:       m.inventory.loss(),
 		Contained:  route.isolated && route.local,
-		NoCopies:   route.obstacle,
+		NoCopies:   m.route.obstacle(),
 	}
 
 	m.mu.Lock()

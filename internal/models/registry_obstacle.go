@@ -14,6 +14,14 @@ import (
 // cause and a remedy for the operator. An entrance is an address at which the registry listens. An attempt without a host is an entrance
 // that could not be opened.
 
+// outdatedOnWindows is the obstacle of an Ollama that names a folder after a model's host, where Windows allows no colon. Without it, a
+// repair would delete models that this Ollama cannot pull back.
+var outdatedOnWindows = cluster.Obstacle{
+	Cause:  cluster.CauseOldEngine,
+	Why:    "Ollama for Windows before " + cluster.OldestOllama + " cannot exchange models with OllamaMax",
+	Remedy: "update Ollama",
+}
+
 // obstacleOf explains why the engine reached no entrance. It returns nil unless all attempts have clearly failed.
 func obstacleOf(network registry.Surroundings, configured netip.AddrPort, tried []attempt) *cluster.Obstacle {
 	if slices.ContainsFunc(tried, func(a attempt) bool { return a.failure == "" }) {

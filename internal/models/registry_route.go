@@ -54,6 +54,8 @@ type routeFinder struct {
 	survey func(ctx context.Context, on netx.Network, engineHost string, configured netip.AddrPort) (registry.Surroundings, error)
 	// changed is called when a search has a result.
 	changed func()
+	// refusesPorts reports whether the engine cannot store a model whose host has a port.
+	refusesPorts func() bool
 
 	searching chan struct{} // one search at a time
 	found     atomic.Pointer[searchResult]
@@ -130,9 +132,17 @@ func (f *routeFinder) current() searchResult {
 	return *f.found.Load()
 }
 
-// blocked returns an error that wraps install.ErrNoWay if the engine is known not to reach the registry.
+// obstacle returns why the engine cannot use the registry, or nil if nothing is known to keep it from that.
+func (f *routeFinder) obstacle() *cluster.Obstacle {
+	if f != nil && f.refusesPorts() && strings.Contains(f.host(), ":") {
+		return &outdatedOnWindows
+	}
+	return f.current().obstacle
+}
+
+// blocked returns an error that wraps install.ErrNoWay if there is an obstacle.
 func (f *routeFinder) blocked() error {
-	if o := f.current().obstacle; o != nil {
+	if o := f.obstacle(); o != nil {
 		return fmt.Errorf("%w: %s: %s", install.ErrNoWay, o.Why, o.Remedy)
 	}
 	return nil
@@ -209,7 +219,7 @@ func (f *routeFinder) monitor(ctx context.Context, isReady func() bool) {
 		wasReady = ready
 
 		// While the route works, the retry keeps moving into the future, so it becomes due only on a blocked route.
-		if started || f.blocked() == nil {
+		if started || f.current().obstacle == nil {
 			pause = firstRoutePause
 			retryAt = time.Now().Add(firstRoutePause)
 		}

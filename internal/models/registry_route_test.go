@@ -35,6 +35,8 @@ func pretendWay(t *testing.T, listener *registry.Listener, meets func(host strin
 		network: netx.System{},
 		log:     slog.New(slog.DiscardHandler), engineHost: "127.0.0.1", listener: listener, changed: func() {}, searching: make(chan struct{}, 1),
 		registry: registry.New(registry.Default(), registry.Deps{Secret: manifest.NewSecret()}),
+
+		refusesPorts: func() bool { return false },
 	}
 	w.survey = func(context.Context, netx.Network, string, netip.AddrPort) (registry.Surroundings, error) {
 		s := registry.Surroundings{Local: true, Own: netip.MustParseAddr("192.168.1.5")}
@@ -95,6 +97,21 @@ func TestTheWayIsFoundByTrying(t *testing.T) {
 		if c.cause != "" && (!errors.Is(err, install.ErrNoWay) || o.Cause != c.cause || !strings.Contains(o.Remedy, c.line)) {
 			t.Errorf("%s: %v, obstacle %v", what, err, o)
 		}
+	}
+}
+
+// A repair deletes models once check has succeeded.
+func TestAnEngineThatRefusesPortsIsBlockedUntilItIsUpdated(t *testing.T) {
+	isOutdated := true
+	w := pretendWay(t, loopbackListener(t), func(string) string { return arrives })
+	w.refusesPorts = func() bool { return isOutdated }
+	if err := w.check(t.Context()); !errors.Is(err, install.ErrNoWay) || w.obstacle().Cause != cluster.CauseOldEngine {
+		t.Errorf("got %v, want the obstacle of an outdated Ollama", err)
+	}
+
+	isOutdated = false
+	if err := w.check(t.Context()); err != nil {
+		t.Errorf("got %v after the update, want no obstacle", err)
 	}
 }
 

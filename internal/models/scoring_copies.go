@@ -47,7 +47,7 @@ func (s ScoringCopies) Of(ctx context.Context, held cluster.Model) (rerank.Runna
 	}
 
 	// An outdated Ollama could neither run the copy nor delete it.
-	if self := s.m.deps.View().Node(s.m.deps.Self); self != nil && self.Engine.IsOutdated() {
+	if s.m.hasOutdatedOllama() {
 		return rerank.Runnable{}, errOutdatedForScoring
 	}
 
