@@ -8,7 +8,7 @@ test:                         ## every package's short tests, a simulated cluste
 	@tools/summary.sh $(STEPS_IN_TURN) prepare-short run-short
 	@echo '`.ci/run` adds the linters and a part of each slower tier, and `make test-all` all of them.'
 
-test-all:                     ## make test, make lint and the tiers below
+test-all:                     ## make test, the linters and the tiers below
 	@tools/summary.sh --all $(STEPS_IN_TURN) prepare-short run-short slower-tiers
 
 test-race:                    ## the packages that have goroutines under the race detector, with their long tests except those of the commands
@@ -28,7 +28,7 @@ STEPS_AT_ONCE = $(MAKE) --no-print-directory -j 2
 
 # The simulations have a virtual clock, so they can use the time in which the tests of real programs wait.
 slower-tiers:
-	@$(STEPS_AT_ONCE) lint $(TIERS:%=prepare-%)
+	@$(STEPS_AT_ONCE) lint lint-systems $(TIERS:%=prepare-%)
 	@$(STEPS_AT_ONCE) -k real-programs sim-meanwhile
 	@$(STEPS_IN_TURN) -k run-browser run-race run-tools
 

@@ -71,16 +71,17 @@ func TestAFailedCommandIsAnError(t *testing.T) {
 func TestOnlyATestWithoutProgressCountsAsHung(t *testing.T) {
 	// Each step is an action and a test, or a wait of two minutes. The limit is five.
 	for name, tc := range map[string]struct{ steps, want string }{
-		"a test":                       {"run A, wait, wait, wait", "p A"},
-		"a test that logs":             {"run A, wait, output A, wait, output A, wait", "p A"},
-		"a subtest":                    {"run A, run A/x, wait, wait, wait", "p A/x"},
-		"a test beside busy ones":      {"run A, run B, wait, pass B, run C, wait, pass C, run D, wait", "p A"},
-		"a parent of a paused subtest": {"run A, run A/x, pause A/x, wait, wait, wait", "p A"},
-		"a program after its tests":    {"run A, pass A, wait, wait, wait", "p"},
-		"many subtests":                {"run A, run A/x, wait, wait, pass A/x, run A/y, wait, wait", ""},
-		"a wait for its turn":          {"run A, pause A, run B, wait, wait, pass B, run C, wait, pass C, cont A, wait", ""},
-		"a subtest's wait":             {"run A, run A/x, pause A/x, run B, wait, wait, pass B, run C, wait, wait", ""},
-		"a package that has crashed":   {"run A, fail, wait, wait, wait", ""},
+		"a test":                        {"run A, wait, wait, wait", "p A"},
+		"a test that logs":              {"run A, wait, output A, wait, output A, wait", "p A"},
+		"a subtest":                     {"run A, run A/x, wait, wait, wait", "p A/x"},
+		"a test beside busy ones":       {"run A, run B, wait, pass B, run C, wait, pass C, run D, wait", "p A"},
+		"a parent of a paused subtest":  {"run A, run A/x, pause A/x, wait, wait, wait", "p A"},
+		"a program after its tests":     {"run A, pass A, wait, wait, wait", "p"},
+		"a test whose end is held back": {"run A, wait, run B, wait, verdict A, wait", ""},
+		"many subtests":                 {"run A, run A/x, wait, wait, pass A/x, run A/y, wait, wait", ""},
+		"a wait for its turn":           {"run A, pause A, run B, wait, wait, pass B, run C, wait, pass C, cont A, wait", ""},
+		"a subtest's wait":              {"run A, run A/x, pause A/x, run B, wait, wait, pass B, run C, wait, wait", ""},
+		"a package that has crashed":    {"run A, fail, wait, wait, wait", ""},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -93,7 +94,12 @@ func TestOnlyATestWithoutProgressCountsAsHung(t *testing.T) {
 							continue
 						}
 						action, test, _ := strings.Cut(step, " ")
-						fmt.Fprintf(w, `{"Action":%q,"Package":"p","Test":%q}`+"\n", action, test)
+						output := "chatter"
+						if action == "verdict" {
+							action = "output"
+							output = "--- PASS: " + test
+						}
+						fmt.Fprintf(w, `{"Action":%q,"Package":"p","Test":%q,"Output":%q}`+"\n", action, test, output)
 					}
 				}()
 

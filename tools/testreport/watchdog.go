@@ -1,6 +1,7 @@
 package main
 
 import (
+	"regexp"
 	"slices"
 	"strings"
 	"time"
@@ -26,12 +27,16 @@ type progress struct {
 	isPaused bool      // it waits for its turn after t.Parallel
 }
 
+// verdictLine is the output with which a test ends. `go test` holds back the event for a parallel test's end until another test reports.
+var verdictLine = regexp.MustCompile(`^\s*--- (PASS|FAIL|SKIP): `)
+
 func (w watchdog) add(e event, now time.Time) {
 	t := test{e.Package, e.Test}
+	hasEnded := e.isEnd() || (t.name != "" && verdictLine.MatchString(e.Output))
 	switch {
 	case slices.Contains([]string{"start", "run", "pause", "cont"}, e.Action):
 		w[t] = &progress{isPaused: e.Action == "pause"}
-	case !e.isEnd():
+	case !hasEnded:
 		// Output is no progress, because a test can log while it hangs.
 		return
 	}
@@ -40,7 +45,7 @@ func (w watchdog) add(e event, now time.Time) {
 		if other.contains(t) {
 			p.at = now
 		}
-		if e.isEnd() && t.contains(other) {
+		if hasEnded && t.contains(other) {
 			delete(w, other)
 		}
 	}

@@ -54,7 +54,7 @@ func Wants(tier string) bool {
 // IsChosen reports whether somebody has asked for certain tiers or tests, as a plain `go test ./...` does not.
 // A TestMain must call flag.Parse first.
 func IsChosen() bool {
-	return slices.ContainsFunc(tiers, Wants)
+	return namedTiers() != nil || Wants("short")
 }
 
 func namedTiers() []string {
