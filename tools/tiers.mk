@@ -24,19 +24,11 @@ $(TIERS:%=test-%): test-%:
 STEPS_IN_TURN = $(MAKE) --no-print-directory -j 1
 STEPS_AT_ONCE = $(MAKE) --no-print-directory -j 2
 .PHONY: test test-all slower-tiers $(TIERS:%=test-%) $(foreach tier,short $(TIERS),prepare-$(tier) run-$(tier))
-.PHONY: short-engine short-compile real-programs sim-meanwhile
+.PHONY: short-engine short-compile
 
-# The simulations have a virtual clock, so they can use the time in which the tests of real programs wait.
 slower-tiers:
 	@$(STEPS_AT_ONCE) lint lint-systems $(TIERS:%=prepare-%)
-	@$(STEPS_AT_ONCE) -k real-programs sim-meanwhile
-	@$(STEPS_IN_TURN) -k run-browser run-race run-tools
-
-real-programs:
-	@$(STEPS_IN_TURN) run-e2e run-releases run-parity
-
-sim-meanwhile:
-	@bash -o pipefail -c "GOMAXPROCS=1 $(STEPS_IN_TURN) run-sim 2>&1 | sed -u '/passed so far/d; s/^/sim: /'"
+	@$(STEPS_IN_TURN) -k $(TIERS:%=run-%)
 
 # A test fails if it runs this long without beginning or ending a subtest.
 HANG ?= 5m
