@@ -117,6 +117,21 @@ func TestOnlyATestWithoutProgressCountsAsHung(t *testing.T) {
 	}
 }
 
+func TestTheGoroutinesOfAHangAreShownIfTheyCountAsTheOutputOfATestThatPassed(t *testing.T) {
+	var out strings.Builder
+	r := newReporter(&out, io.Discard)
+	r.failHung(test{"p", "TestHangs"}, io.EOF)
+	r.add(event{Action: "output", Package: "p", Test: "TestPasses", Output: "goroutine 1\n"})
+	r.add(event{Action: "output", Package: "q", Output: "goroutine 2\n"})
+	r.add(event{Action: "pass", Package: "p", Test: "TestPasses"})
+	r.add(event{Action: "fail", Package: "p"})
+	r.add(event{Action: "fail", Package: "q"})
+
+	if want := "goroutine 1\n"; out.String() != want {
+		t.Errorf("got %q, want %q", &out, want)
+	}
+}
+
 // TestSampleThatHangs is run by the next test, in a process of its own.
 func TestSampleThatHangs(t *testing.T) {
 	if os.Getenv("SAMPLE") == "" {

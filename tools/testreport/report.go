@@ -49,6 +49,11 @@ func (r *reporter) add(e event) {
 		return
 	}
 
+	// The goroutines of a hang count as the output of the last test that has reported, even if that has passed.
+	if e.Action == "output" && r.hung.pkg != "" {
+		e.Test = ""
+	}
+
 	switch {
 	case e.Action == "build-output":
 		fmt.Fprint(r.out, e.Output)
