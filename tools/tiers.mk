@@ -1,7 +1,7 @@
 # The tiers of the tests. The Makefile includes this file, so paths start at the repository's root.
 #
-# A test names its own tier: see internal/lib/testenv/tiers.go. Each target test-NAME has two steps, so that no test with a deadline competes
-# with the compiler: prepare-NAME downloads and compiles, and run-NAME tests.
+# A test names its own tier: see internal/lib/testenv/tiers.go. Each target test-NAME has two steps: prepare-NAME downloads and
+# compiles, and run-NAME tests. That keeps the compiler's time out of the limit for a hang.
 TIERS := race sim e2e browser releases parity tools
 
 test:                         ## every package's short tests, a simulated cluster, and the built program with a real Ollama

@@ -37,7 +37,7 @@ func (w watchdog) add(e event, now time.Time) {
 	case slices.Contains([]string{"start", "run", "pause", "cont"}, e.Action):
 		w[t] = &progress{isPaused: e.Action == "pause"}
 	case !hasEnded:
-		// Output is no progress, because a test can log while it hangs.
+		// Output does not reset the timeout, because a test can log while it hangs.
 		return
 	}
 
