@@ -32,8 +32,7 @@ require (
 	github.com/multiformats/go-multiaddr v0.16.1
 	github.com/multiformats/go-multiaddr-dns v0.6.0
 	github.com/multiformats/go-multistream v0.6.1
-	// This converts /v1 requests for Ollama 0.40 and later. From 0.40.14 on it would change their default sampling and truncation.
-	github.com/ollama/ollama v0.40.4
+	github.com/ollama/ollama v0.41.2
 	github.com/pion/stun/v3 v3.1.7
 	github.com/prometheus/client_golang v1.25.0
 	github.com/quic-go/quic-go v0.67.0
