@@ -62,7 +62,9 @@ var tooLongPhrases = []string{
 	// vLLM, OpenAI, and Ollama with MLX
 	"maximum context length", "maximum model length", "context_length_exceeded",
 	// Ollama
-	"exceeds the context length", "longer than the context length",
+	"exceeds the context length", "longer than the context length", "exceeds the remaining context",
+	// Ollama on /v1/messages, and with _reserve_tokens
+	"prompt is too long", "tokens for generation",
 	// SGLang and LM Studio
 	"longer than the model's context length", "greater than the context length",
 }
@@ -73,15 +75,25 @@ func SaysTooLong(engineError string) bool {
 	return slices.ContainsFunc(tooLongPhrases, func(part string) bool { return strings.Contains(text, part) })
 }
 
-var refusedLengths = regexp.MustCompile(`^request \((\d{1,9}) tokens\) exceeds the available context size \((\d{1,9}) tokens\)`)
+// refusedLengths match the refusals that name both lengths: llama.cpp's, Ollama's on /v1/messages,
+// and that of its MLX runner.
+var refusedLengths = []*regexp.Regexp{
+	regexp.MustCompile(`^request \((\d{1,9}) tokens\) exceeds the available context size \((\d{1,9}) tokens\)`),
+	regexp.MustCompile(`^prompt is too long: (\d{1,9}) tokens > (\d{1,9}) maximum`),
+	regexp.MustCompile(`^input length \((\d{1,9}) tokens\) exceeds the model's maximum context length \((\d{1,9}) tokens\)`),
+}
 
-// LengthsIn returns the tokens of the prompt and of the context window in llama.cpp's refusal, or zeros. The message must begin with
-// the refusal, because other errors may quote a client's text.
+// LengthsIn returns the tokens of the prompt and of the context window in an engine's refusal, or
+// zeros. The message must begin with the refusal, because other errors may quote a client's text.
+// For a prompt that exactly fills the window, /v1/messages reports a window of one token less.
 func LengthsIn(engineError string) (prompt, context int) {
-	if found := refusedLengths.FindStringSubmatch(engineError); found != nil {
-		// Atoi cannot fail, because both groups have at most nine digits.
-		prompt, _ = strconv.Atoi(found[1])
-		context, _ = strconv.Atoi(found[2])
+	for _, refusal := range refusedLengths {
+		if found := refusal.FindStringSubmatch(engineError); found != nil {
+			// Atoi cannot fail, because both groups have at most nine digits.
+			prompt, _ = strconv.Atoi(found[1])
+			context, _ = strconv.Atoi(found[2])
+			return prompt, context
+		}
 	}
-	return prompt, context
+	return 0, 0
 }
