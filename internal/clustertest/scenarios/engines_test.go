@@ -122,7 +122,7 @@ func TestAnOpenAIEngineServesV1RoutesInACluster(t *testing.T) {
 					}
 				}
 			}
-			if r := n.Ask("GET", "/api/version", ""); r.Body != `{"version":"0.40.4"}` {
+			if r := n.Ask("GET", "/api/version", ""); r.Body != `{"version":"`+enginetest.NewestVersion+`"}` {
 				t.Errorf("%s: version: %v", n.Name, r)
 			}
 		}

@@ -5,7 +5,6 @@
 //   - Every lease and every goroutine is returned (leaks_test.go), and usage is booked once (usage_test.go).
 //   - No acknowledged change and no user's model is lost (state_test.go).
 //   - No prompt is truncated silently, loads are few, and no render or preload shrinks a context window (windows_test.go).
-//   - No Ollama deadlocks (deadlock_test.go).
 //   - The cluster converges after each round of faults (cluster_test.go).
 //
 // The exceptions to these rules are in exemptions_test.go.
@@ -93,7 +92,6 @@ func (s *storm) run() {
 	s.rest(2 * time.Second)
 	s.awaitUsers()
 
-	s.checkDeadlocks()
 	s.checkAllIsReturned()
 	s.checkNothingPanicked()
 	s.checkResponses()

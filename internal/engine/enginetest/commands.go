@@ -18,14 +18,29 @@ func (s *Server) Commands() (all runner.Commands) {
 			continue
 		}
 
-		slots := s.memory.slotsOf(l.Model)
-		args := []string{"llama-server", "--model", stored[i].file, "-c", fmt.Sprint(l.context * slots), "-np", fmt.Sprint(slots)}
+		args := append([]string{"llama-server", "--model", stored[i].file}, l.contextArgs()...)
+		args = append(args, "-np", fmt.Sprint(l.slots))
+		if l.isShared {
+			args = append(args, "--kv-unified")
+		}
 		if l.Embedding {
 			args = append(args, "--embedding")
 		}
 		all = append(all, args)
 	}
 	return all
+}
+
+// contextArgs returns the arguments that give a runner its window. A fitted window is not among them.
+func (l loadedModel) contextArgs() []string {
+	switch {
+	case l.leastContext > 0:
+		return []string{"--fit-ctx", fmt.Sprint(l.leastContext)}
+	case l.isShared:
+		return []string{"-c", fmt.Sprint(l.context)}
+	default:
+		return []string{"-c", fmt.Sprint(l.context * l.slots)}
+	}
 }
 
 // runners returns the loaded models, and the one that is loading.
@@ -35,8 +50,8 @@ func (m *memory) runners() []loadedModel {
 
 	all := m.describe(m.sched.List())
 	for id, c := range m.calls {
-		if m.sched.State(id) == sched.Loading {
-			all = append(all, loadedModel{Model: c.model, context: c.context})
+		if m.sched.State(id) == sched.Loading && c.planned.slots > 0 {
+			all = append(all, c.loadedModel())
 		}
 	}
 	return all

@@ -27,13 +27,12 @@ func (s *Server) embed(ex *exchange) {
 	if !ok {
 		texts = []any{req.Input}
 	}
-	if s.refusesToEmbed(ex, m.Model, &req, texts) {
-		return
+	fit := func(context int) (string, error) {
+		return strings.TrimSpace(fmt.Sprintln(texts...)), s.checkEmbedding(m.Model, &req, texts, context)
 	}
 
-	prompt := strings.TrimSpace(fmt.Sprintln(texts...))
 	inference := &request{KeepAlive: req.KeepAlive}
-	err := s.infer(ex, m.Model, inference, prompt, func(_ *slot, metrics api.Metrics) error {
+	err := s.infer(ex, m.Model, inference, fit, func(_ *slot, metrics api.Metrics) error {
 		if err := ex.sleep(s.cfg.FirstToken); err != nil {
 			return err
 		}

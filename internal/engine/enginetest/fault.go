@@ -16,8 +16,8 @@ type FaultKind string
 const (
 	// FaultNone is the absence of a fault.
 	FaultNone FaultKind = "none"
-	// FaultError500 answers 500. In the middle of a stream it does what an Ollama does whose runner dies: an error on
-	// /api, an empty chunk and a clean end on /v1.
+	// FaultError500 answers 500. In the middle of a stream it sends the error of an Ollama whose runner
+	// dies. On /v1, other servers and an Ollama before 0.41 send an empty chunk instead, and end cleanly.
 	FaultError500 FaultKind = "error500"
 	// FaultRefuse resets the connection before the request is read. Without a Path it applies to every route.
 	FaultRefuse FaultKind = "refuse"
@@ -144,7 +144,7 @@ func (ex *exchange) breakResponse(f *activeFault) {
 		if ex.sent == 0 {
 			ex.fail(http.StatusInternalServerError, runnerDied)
 		} else {
-			_ = ex.write(ex.format.errorRecord(runnerDied))
+			_ = ex.write(ex.errorRecord(runnerDied))
 		}
 	case FaultReset:
 		reset(ex.w)

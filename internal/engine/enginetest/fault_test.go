@@ -11,15 +11,16 @@ import (
 )
 
 func TestAFaultBreaksAStreamOfAnyRouteAfterWholeRecords(t *testing.T) {
+	const failedCompletion = `"code":null}}` + "\n\ndata: [DONE]"
 	r, stop := start(t, Config{})
 	defer stop()
 	for _, route := range []struct{ path, body, token, end, died string }{
 		{"/api/generate", `"prompt":"x","options":{"num_predict":6}`, `"response":" `, `"done":true`, `{"error":"model runner has`},
 		{"/api/chat", `"messages":[{"role":"user","content":"x"}],"options":{"num_predict":6}`, `"content":" `, `"done":true`, `{"error":"model runner has`},
-		{"/v1/chat/completions", `"messages":[{"role":"user","content":"x"}],"max_tokens":6`, `"content":" `, "[DONE]", `"model":"","system_fingerprint"`},
-		{"/v1/completions", `"prompt":"x","max_tokens":6`, `"text":" `, "[DONE]", `"model":"","system_fingerprint"`},
-		{"/v1/messages", `"messages":[{"role":"user","content":"x"}],"max_tokens":6`, `"text":" `, "message_stop", ""},
-		{"/v1/responses", `"input":"x","max_output_tokens":6`, `"delta":" `, "response.completed", ""},
+		{"/v1/chat/completions", `"messages":[{"role":"user","content":"x"}],"max_tokens":6`, `"content":" `, `"finish_reason":"length"`, failedCompletion},
+		{"/v1/completions", `"prompt":"x","max_tokens":6`, `"text":" `, `"finish_reason":"length"`, failedCompletion},
+		{"/v1/messages", `"messages":[{"role":"user","content":"x"}],"max_tokens":6`, `"text":" `, "message_stop", "event: error"},
+		{"/v1/responses", `"input":"x","max_output_tokens":6`, `"delta":" `, "response.incomplete", "event: response.failed"},
 	} {
 		body := `{"model":"m","stream":true,` + route.body + `}`
 		for _, row := range []struct {

@@ -22,6 +22,8 @@ type apiFormat struct {
 	body          func(api.ChatResponse) any        // returns the body of a response that is not streamed
 	errorBody     func(status int, text string) any // returns the body of an error
 	splitToolCall func(api.ChatResponse) [][]byte   // splits a tool call into records; nil if one record holds the whole call
+	failure       func(text string) []byte          // encodes the error that ends a stream of /v1
+	tooLongBody   func(tooLongError) any            // returns the body that refuses a long prompt; nil if it is like any other error
 }
 
 func (f apiFormat) streamType() string {
@@ -32,12 +34,22 @@ func (f apiFormat) streamType() string {
 }
 
 // errorRecord returns the record that ends a stream with an error.
-func (f apiFormat) errorRecord(text string) []byte {
-	// On /v1, Ollama's converters mistake the error for an empty record. The format of embeddings has no records.
-	if f.v1 && f.record != nil {
+func (ex *exchange) errorRecord(text string) []byte {
+	f := ex.format
+	switch {
+	case f.failure == nil:
+		return append(marshal(f.errorBody(http.StatusInternalServerError, text)), '\n')
+	case ex.server.isCurrentOllama():
+		return f.failure(text)
+	default:
+		// The converters mistake the error for an empty record.
 		return f.record(api.ChatResponse{})
 	}
-	return append(marshal(f.errorBody(http.StatusInternalServerError, text)), '\n')
+}
+
+// openaiFailure ends a stream of completions or chat completions with an error.
+func openaiFailure(text string) []byte {
+	return append(event(openaiError(http.StatusInternalServerError, text)), "data: [DONE]\n\n"...)
 }
 
 func ollamaError(_ int, text string) any { return map[string]string{"error": text} }
@@ -92,6 +104,11 @@ func toGenerateResponse(r api.ChatResponse) api.GenerateResponse {
 // event encodes a server-sent event.
 func event(data any) []byte { return fmt.Appendf(nil, "data: %s\n\n", marshal(data)) }
 
+// namedEvent encodes a server-sent event that has a type.
+func namedEvent(name string, data any) []byte {
+	return fmt.Appendf(nil, "event: %s\n%s", name, event(data))
+}
+
 // chatCompletionsFormat returns the format for one response of /v1/chat/completions.
 func chatCompletionsFormat(id string, kind Kind, options *openai.StreamOptions) apiFormat {
 	var begun, calledTool bool
@@ -99,6 +116,7 @@ func chatCompletionsFormat(id string, kind Kind, options *openai.StreamOptions) 
 	return apiFormat{
 		v1:        true,
 		errorBody: openaiError,
+		failure:   openaiFailure,
 		record: func(r api.ChatResponse) (b []byte) {
 			// All chunks carry the same time.
 			r.CreatedAt = created
@@ -188,6 +206,7 @@ func completionsFormat(id string, options *openai.StreamOptions) apiFormat {
 	return apiFormat{
 		v1:        true,
 		errorBody: openaiError,
+		failure:   openaiFailure,
 		record: func(r api.ChatResponse) []byte {
 			chunk := openai.ToCompleteChunk(id, toGenerateResponse(r))
 			chunk.Created = created
@@ -217,9 +236,16 @@ func messagesFormat(id string, req anthropic.MessagesRequest) apiFormat {
 	return apiFormat{
 		v1:        true,
 		errorBody: anthropicError,
+		failure: func(text string) []byte {
+			failed := anthropic.NewError(http.StatusOK, text)
+			return namedEvent("error", anthropic.StreamErrorEvent{Type: failed.Type, Error: failed.Error})
+		},
+		tooLongBody: func(e tooLongError) any {
+			return anthropicError(http.StatusBadRequest, anthropic.PromptTooLongMessage(e.tokens, e.context))
+		},
 		record: func(r api.ChatResponse) (b []byte) {
 			for _, e := range stream.Process(r) {
-				b = fmt.Appendf(b, "event: %s\ndata: %s\n\n", e.Event, marshal(e.Data))
+				b = append(b, namedEvent(e.Event, e.Data)...)
 			}
 			return b
 		},
@@ -236,9 +262,20 @@ func responsesFormat(n uint64, req openai.ResponsesRequest) apiFormat {
 	return apiFormat{
 		v1:        true,
 		errorBody: openaiError,
+		failure: func(text string) (b []byte) {
+			for _, e := range stream.ResponseFailed(map[string]any{"error": openai.ResponsesError{Code: "server_error", Message: text}}) {
+				b = append(b, namedEvent(e.Event, e.Data)...)
+			}
+			return b
+		},
+		tooLongBody: func(e tooLongError) any {
+			refusal := openai.NewError(http.StatusBadRequest, e.Error())
+			refusal.Error.Code = new(openai.ContextLengthExceededCode)
+			return refusal
+		},
 		record: func(r api.ChatResponse) (b []byte) {
 			for _, e := range stream.Process(r) {
-				b = fmt.Appendf(b, "event: %s\ndata: %s\n\n", e.Event, marshal(e.Data))
+				b = append(b, namedEvent(e.Event, e.Data)...)
 			}
 			return b
 		},

@@ -7,12 +7,12 @@ const llamaVersion = "b11669-fake"
 // llamaRoutes adds the routes of a llama-server, which serves only the first model.
 func (s *Server) llamaRoutes() {
 	m := s.models.list()[0]
-	length := min(s.cfg.Context, m.ContextLength)
+	length, _ := s.contextLength(m.Model, &request{})
 
 	s.management("GET /health", health)
 	s.management("GET /props", func(ex *exchange) {
 		ex.sendJSON(map[string]any{
-			"total_slots":                 s.cfg.Slots,
+			"total_slots":                 max(s.cfg.Slots, 1),
 			"build_info":                  llamaVersion,
 			"default_generation_settings": map[string]int{"n_ctx": length},
 		})

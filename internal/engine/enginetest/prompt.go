@@ -2,6 +2,7 @@ package enginetest
 
 import (
 	"fmt"
+	"net/http"
 	"regexp"
 	"slices"
 	"strings"
@@ -13,9 +14,10 @@ import (
 // request is the body of /api/chat and of /api/generate. The requests of other routes are converted to it.
 type request struct {
 	api.GenerateRequest
-	Options  options       `json:"options"`
-	Messages []api.Message `json:"messages"`
-	Tools    api.Tools     `json:"tools"`
+	Options   options       `json:"options"`
+	Messages  []api.Message `json:"messages"`
+	Tools     api.Tools     `json:"tools"`
+	CountOnly bool          `json:"_count_only"`
 
 	closed bool // a last message of the assistant is not to be continued
 }
@@ -26,20 +28,65 @@ type options struct {
 	NumCtx      float64  `json:"num_ctx"`
 	NumBatch    float64  `json:"num_batch"` // another value reloads the model
 	Stop        []string `json:"stop"`
-	Temperature float64  `json:"temperature"`
+	Temperature *float64 `json:"temperature"`
 	Seed        *float64 `json:"seed"`
 }
 
 func (s *Server) apiChat(ex *exchange) {
+	var req request
+	if !ex.decode(&req) {
+		return
+	}
+
+	if req.CountOnly && s.isCurrentOllama() {
+		s.countOnly(ex, &req)
+		return
+	}
+	s.servePrompt(ex, &req)
+}
+
+func (s *Server) apiGenerate(ex *exchange) {
+	ex.format = generateFormat
 	var req request
 	if ex.decode(&req) {
 		s.servePrompt(ex, &req)
 	}
 }
 
-func (s *Server) apiGenerate(ex *exchange) {
-	ex.format = generateFormat
-	s.apiChat(ex)
+func (req *request) countImages() int {
+	n := len(req.Images)
+	for _, msg := range req.Messages {
+		n += len(msg.Images)
+	}
+	return n
+}
+
+// countOnly responds with the prompt's tokens and the loaded window. It loads the model, but takes no
+// slot. A prompt with images is not counted.
+func (s *Server) countOnly(ex *exchange, req *request) {
+	if !strings.HasSuffix(strings.ToLower(req.Model), ":local") || len(req.Messages) == 0 {
+		ex.fail(http.StatusBadRequest, "token counts require messages and an explicit local model")
+		return
+	}
+	m, ok := ex.findModel(req.Model)
+	if !ok {
+		return
+	}
+
+	s.count.counts.Add(1)
+	req.DebugRenderOnly = true
+	l, err := s.load(ex, m.Model, req)
+	if err != nil {
+		s.finish(ex, err)
+		return
+	}
+	s.memory.release(l)
+
+	info := &api.DebugInfo{ImageCount: req.countImages()}
+	if info.ImageCount == 0 {
+		info.PromptLimit = &api.PromptLimit{PromptTokens: countTokens(s.render(m.Model, req)), ContextLength: l.window}
+	}
+	ex.sendJSON(api.ChatResponse{DebugInfo: info})
 }
 
 // servePrompt answers a request that generates, or one without a prompt, which loads or unloads the model.
@@ -68,26 +115,25 @@ func (s *Server) servePrompt(ex *exchange, req *request) {
 	if m.Thinking {
 		text = wordAfterThinking.ReplaceAllString(text, thinkClose+" $1")
 	}
-	text, ok = s.fitPrompt(ex, m.Model, req, text)
-	if ok {
-		s.finish(ex, s.generate(ex, m.Model, req, text))
-	}
+	s.finish(ex, s.generate(ex, m.Model, req, text))
 }
 
-// renderOnly responds with the rendered prompt instead of generating. With a GPU it behaves like Ollama 0.40, which loads the model
+// renderOnly responds with the rendered prompt instead of generating. With a GPU it behaves like Ollama, which loads the model
 // for this and drops the messages that do not fit.
 func (s *Server) renderOnly(ex *exchange, m Model, req *request, text string) error {
 	// As in Ollama, the request's keep_alive replaces the model's.
-	if s.cfg.GPU != nil || s.memory.isLoaded(m, s.contextLength(m, req)) {
+	context, _ := s.contextLength(m, req)
+	if s.cfg.GPU != nil || s.memory.isLoaded(m, context) {
 		l, err := s.load(ex, m, req)
 		if err != nil {
 			return err
 		}
 		s.memory.release(l)
+		context = l.window
 	}
 
-	if s.cfg.GPU != nil && !forbidsTruncation(req.Truncate) {
-		text = s.dropMessages(m, req, text)
+	if s.cfg.GPU != nil && !isOff(req.Truncate) {
+		text = s.dropMessages(m, req, text, context)
 	}
 	info := &api.DebugInfo{RenderedTemplate: text, ImageCount: strings.Count(text, imageMark)}
 	ex.sendJSON(ex.format.body(api.ChatResponse{Model: req.Model, CreatedAt: time.Now().UTC(), DebugInfo: info}))

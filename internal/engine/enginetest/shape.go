@@ -16,15 +16,21 @@ const (
 
 func (m Model) layers() int64 { return max(m.PerToken/layerBytes, 1) }
 
-// cacheBytes returns the size of one slot's KV cache.
-func (m Model) cacheBytes(context int) int64 {
+// cacheBytes returns the size of the KV cache of all slots.
+func (m Model) cacheBytes(l layout) int64 {
+	tokens := l.context * l.slots
+	if l.isShared {
+		tokens = l.context
+	}
 	if m.SlidingWindow == 0 {
-		return m.PerToken * int64(context)
+		return m.PerToken * int64(tokens)
 	}
 
+	// Each slot has a sliding window of its own, also in a shared cache.
+	slidingTokens := min(tokens, l.slots*(m.SlidingWindow+microBatch))
 	full := m.layers() / fullAttentionEvery
 	sliding := m.layers() - full
-	return layerBytes * (full*int64(context) + sliding*int64(min(context, m.SlidingWindow+microBatch)))
+	return layerBytes * (full*int64(tokens) + sliding*int64(slidingTokens))
 }
 
 // describeShape adds the layers to the model_info of /api/show, so that a node can estimate the size of the KV cache.

@@ -12,12 +12,14 @@ var errQueueFull = errors.New("server busy, please try again.  maximum pending r
 
 // slots limits how many requests run at once. Each running request holds a slot, and the others wait in a queue.
 type slots struct {
-	queue int // number of requests that may wait
+	queue       int // number of requests that may wait
+	sharedCache int // tokens that the running prompts may have together; 0 means any number
 
 	mu      sync.Mutex
 	free    []*slot // the least recently used first
 	waiting []*waiter
 	running int
+	tokens  int // of the running prompts
 }
 
 // slot simulates a prompt cache: it keeps the last text that was prefilled and generated in it. Only its holder may use it.
@@ -27,47 +29,51 @@ type slot struct {
 
 	earlier []slot // earlier texts that are still cached, the newest first; see Config.CacheTokens
 	cached  int    // tokens of the last prompt that needed no prefill
+	tokens  int    // what its holder takes of a shared cache
+}
+
+// prompt is what a request brings to a slot.
+type prompt struct {
+	model     string // digest
+	text      string
+	hasImages bool
 }
 
 // waiter is a request in the queue.
 type waiter struct {
-	ready chan struct{}
-	slot  *slot // set before ready is closed
+	prompt
+	tokens int // what it needs of a shared cache
+	ready  chan struct{}
+	slot   *slot // set before ready is closed
 }
 
-func newSlots(n, queue int) *slots {
+func newSlots(l layout, queue int) *slots {
 	s := &slots{queue: queue}
-	for range n {
+	if l.isShared {
+		s.sharedCache = l.context
+	}
+	for range l.slots {
 		s.free = append(s.free, new(slot))
 	}
 	return s
 }
 
-// acquire waits for a slot, in order of arrival. Among free slots, it picks the one that has cached the longest prefix of the text.
-func (s *slots) acquire(ctx context.Context, model, text string) (*slot, error) {
-	s.mu.Lock()
-	if len(s.free) > 0 {
-		defer s.mu.Unlock()
-		var best, longest int
-		for i, sl := range s.free {
-			if n := sl.cachedPrefix(model, text); n > longest {
-				best = i
-				longest = n
-			}
-		}
-
-		sl := s.free[best]
-		s.free = slices.Delete(s.free, best, best+1)
-		s.running++
-		return sl, nil
+// acquire waits for a slot, in order of arrival. In a shared cache, a prompt also waits until it fits
+// beside the running ones, and one with an image runs alone.
+func (s *slots) acquire(ctx context.Context, p prompt) (*slot, error) {
+	w := &waiter{prompt: p, tokens: s.sharedCache, ready: make(chan struct{})}
+	if s.sharedCache > 0 && !p.hasImages {
+		w.tokens = min(max(countTokens(p.text), 1), s.sharedCache)
 	}
 
-	if len(s.waiting) >= s.queue {
+	s.mu.Lock()
+	s.waiting = append(s.waiting, w)
+	s.admit()
+	if len(s.waiting) > s.queue {
+		s.waiting = s.waiting[:len(s.waiting)-1]
 		s.mu.Unlock()
 		return nil, errQueueFull
 	}
-	w := &waiter{ready: make(chan struct{})}
-	s.waiting = append(s.waiting, w)
 	s.mu.Unlock()
 
 	select {
@@ -80,6 +86,7 @@ func (s *slots) acquire(ctx context.Context, model, text string) (*slot, error) 
 	i := slices.Index(s.waiting, w)
 	if i >= 0 {
 		s.waiting = slices.Delete(s.waiting, i, i+1)
+		s.admit()
 	}
 	s.mu.Unlock()
 
@@ -90,21 +97,39 @@ func (s *slots) acquire(ctx context.Context, model, text string) (*slot, error) 
 	return nil, ctx.Err()
 }
 
-// release hands a slot to the request that has waited longest, or frees it.
+// release frees a slot for the request that has waited longest.
 func (s *slots) release(sl *slot) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	if len(s.waiting) == 0 {
-		s.running--
-		s.free = append(s.free, sl)
-		return
-	}
+	s.running--
+	s.tokens -= sl.tokens
+	s.free = append(s.free, sl)
+	s.admit()
+}
 
-	w := s.waiting[0]
-	s.waiting = slices.Delete(s.waiting, 0, 1)
-	w.slot = sl
-	close(w.ready)
+// admit starts the first waiters while there is room. Each gets the free slot that has cached the
+// longest prefix of its text. The caller holds the lock.
+func (s *slots) admit() {
+	for len(s.waiting) > 0 && len(s.free) > 0 && s.tokens+s.waiting[0].tokens <= s.sharedCache {
+		w := s.waiting[0]
+		s.waiting = slices.Delete(s.waiting, 0, 1)
+
+		var best, longest int
+		for i, sl := range s.free {
+			if n := sl.cachedPrefix(w.model, w.text); n > longest {
+				best = i
+				longest = n
+			}
+		}
+		w.slot = s.free[best]
+		s.free = slices.Delete(s.free, best, best+1)
+
+		w.slot.tokens = w.tokens
+		s.tokens += w.tokens
+		s.running++
+		close(w.ready)
+	}
 }
 
 // occupancy returns how many requests hold a slot, and how many wait.

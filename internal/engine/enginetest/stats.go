@@ -11,13 +11,16 @@ type Stats struct {
 	Faulted   int64 `json:"faulted"`   // responses that a fault has broken
 	Loads     int64 `json:"loads"`     // attempts to load a model
 	Truncated int64 `json:"cut"`       // prompts that were truncated; see Config.Truncates
+	Counts    int64 `json:"counts"`    // requests with _count_only, which are among Requests
 
 	PromptTokens    int64 `json:"prompt_tokens"`    // tokens of all prompts
 	PrefilledTokens int64 `json:"prefilled_tokens"` // those of them that were not cached
 }
 
 type counters struct {
-	requests, cancelled, faulted, loads, truncated, promptTokens, prefilledTokens atomic.Int64
+	requests, cancelled, faulted, loads, truncated, counts, promptTokens, prefilledTokens atomic.Int64
+
+	awaitingLoad atomic.Int64 // requests whose model is not loaded yet
 }
 
 // Stats returns the counts so far. They are not taken at one instant.
@@ -29,9 +32,10 @@ func (s *Server) Stats() Stats {
 		Faulted:         c.faulted.Load(),
 		Loads:           c.loads.Load(),
 		Truncated:       c.truncated.Load(),
+		Counts:          c.counts.Load(),
 		PromptTokens:    c.promptTokens.Load(),
 		PrefilledTokens: c.prefilledTokens.Load(),
 	}
-	st.InFlight, st.Waiting = s.slots.occupancy()
+	st.InFlight, st.Waiting = s.occupancy()
 	return st
 }

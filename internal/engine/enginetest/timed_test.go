@@ -25,23 +25,24 @@ func (r *rig) loadWith(model string, context int) {
 	r.post("/api/generate", fmt.Sprintf(`{"model":%q,"options":{"num_ctx":%d}}`, model, context))
 }
 
-func TestOllamaMissesAGameThatBeganAfterItsLastLoad(t *testing.T) {
+// Ollama asks a loaded runner for the free VRAM, and that one knows only the time of its own load.
+func TestOllamaEvictsForAGameThatHasEnded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, stop := startTimed(t, false)
 		defer stop()
 
+		r.TakeVRAM(5 << 30)
 		r.loadWith("a", 2048)
-		r.TakeVRAM(4 << 30)
-		r.loadWith("b", 2048)
-		if loaded, onCPU := len(r.memory.list()), r.Loads()[1].OnCPU; loaded != 2 || onCPU == 0 {
-			t.Errorf("got %d models, the second with a share of %.2f on the CPU; want two, and a spill", loaded, onCPU)
+		r.TakeVRAM(0)
+		r.post("/api/generate", `{"model":"b"}`)
+		if loaded := len(r.memory.list()); loaded != 1 {
+			t.Errorf("got %d models, want one", loaded)
 		}
 	})
 }
 
-// On a discrete GPU, both models are evicted, because the second one still counts the first.
 func TestAnEvictionWaitsForTheVRAMExceptOnAMac(t *testing.T) {
-	for unified, want := range map[bool]time.Duration{false: 3875 * time.Millisecond, true: time.Second} {
+	for unified, want := range map[bool]time.Duration{false: 3625 * time.Millisecond, true: time.Second} {
 		synctest.Test(t, func(t *testing.T) {
 			r, stop := startTimed(t, unified)
 			defer stop()
@@ -55,15 +56,14 @@ func TestAnEvictionWaitsForTheVRAMExceptOnAMac(t *testing.T) {
 	}
 }
 
-func TestASlidingWindowSavesVRAMThatOllamaDoesNotPredict(t *testing.T) {
+func TestASlidingWindowSavesVRAM(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		r, stop := startTimed(t, false)
 		defer stop()
 
-		r.loadWith("a", 2048)
 		r.loadWith("sliding", 16384)
-		if all := r.memory.list(); len(all) != 1 || all[0].Size > 5<<30+100<<20 {
-			t.Errorf("got %d models, the first of %d MiB; want one of about 5 GiB", len(all), all[0].Size>>20)
+		if got := r.memory.list()[0].Size; got > 5<<30+100<<20 {
+			t.Errorf("got %d MiB, want about 5 GiB", got>>20)
 		}
 	})
 }

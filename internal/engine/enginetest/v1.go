@@ -68,7 +68,7 @@ func (s *Server) v1Messages(ex *exchange) {
 
 	ex.format = messagesFormat(fmt.Sprintf("msg_%024x", s.ids.Add(1)), req)
 	if chat, ok := ex.convert(anthropic.FromMessagesRequest(req)); ok {
-		s.servePrompt(ex, chat)
+		s.serveAgent(ex, chat)
 	}
 }
 
@@ -83,8 +83,16 @@ func (s *Server) v1Responses(ex *exchange) {
 		// Unlike /api/chat, this route does not stream by default.
 		streams := req.Stream != nil && *req.Stream
 		chat.Stream = &streams
-		s.servePrompt(ex, chat)
+		s.serveAgent(ex, chat)
 	}
+}
+
+// serveAgent answers a request of /v1/messages or /v1/responses, which forbid truncation from Ollama 0.41 on.
+func (s *Server) serveAgent(ex *exchange, chat *request) {
+	if !s.isCurrentOllama() {
+		chat.Truncate, chat.Shift = nil, nil
+	}
+	s.servePrompt(ex, chat)
 }
 
 func (s *Server) v1Model(ex *exchange) {

@@ -111,6 +111,8 @@ func parse(args []string, getenv func(string) string) (listen string, cfg engine
 	flags.IntVar(&cfg.Slots, "slots", 0, "requests answered at once (default 1)")
 	flags.IntVar(&cfg.Queue, "queue", 0, "requests that may wait, -1 for none (default 512)")
 	flags.IntVar(&cfg.Context, "context", 0, "context length in tokens without num_ctx (default 4096)")
+	flags.BoolVar(&cfg.Truncates, "truncates", false, "truncate or refuse a prompt that is longer than the context")
+	flags.StringVar(&cfg.Version, "version", "", "`VERSION` of Ollama to imitate (default "+enginetest.NewestVersion+")")
 	flags.IntVar(&cfg.Length, "length", 0, "tokens of an answer without a limit (default 64)")
 	flags.IntVar(&cfg.Thoughts, "thoughts", 0, "tokens that a thinking model thinks (default 8)")
 	flags.BoolVar(&cfg.ContinuesJSON, "continues-json", false, "finish JSON that the prompt has begun, even without a format")

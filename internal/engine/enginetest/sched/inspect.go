@@ -14,7 +14,7 @@ const (
 	Absent    State = "absent"    // it has not arrived, or has ended
 	Queued    State = "queued"    // it is behind the pending load
 	Waiting   State = "waiting"   // it is the pending load, and waits for a runner to unload
-	Abandoned State = "abandoned" // it was cancelled while waiting, and still blocks the queue
+	Abandoned State = "abandoned" // no request reaches this state
 	Loading   State = "loading"   // its model loads until FinishLoad, FailLoad or End
 	Running   State = "running"   // it holds its runner until End
 )
@@ -29,8 +29,6 @@ func (s *Scheduler) State(id int) State {
 		return Absent
 	case position > 0:
 		return Queued
-	case s.isAbandoned:
-		return Abandoned
 	case s.awaited != "":
 		return Waiting
 	default:
@@ -38,7 +36,7 @@ func (s *Scheduler) State(id int) State {
 	}
 }
 
-// Pending returns the pending load, which is waiting, abandoned or loading.
+// Pending returns the pending load, which is waiting or loading.
 func (s *Scheduler) Pending() (Request, bool) {
 	if len(s.queue) == 0 {
 		return Request{}, false
@@ -57,10 +55,9 @@ func (s *Scheduler) Loading() (Request, bool) {
 // WaitsFor returns the model whose runner the pending load waits for, or "". For a reload, that is the load's own model.
 func (s *Scheduler) WaitsFor() string { return s.awaited }
 
-// Deadlocked reports whether the pending load waits for a runner that has lost its mark. No model then loads until some runner
-// expires or is unloaded.
+// Deadlocked reports whether the pending load waits for a runner that has lost its mark.
 func (s *Scheduler) Deadlocked() bool {
-	return s.awaited != "" && s.runner(s.awaited).KeepAlive != 0
+	return s.awaited != "" && !s.runner(s.awaited).IsMarked
 }
 
 // NextExpiry returns when the next idle runner expires. For a pinned one, that is centuries away.
@@ -72,12 +69,12 @@ func (s *Scheduler) NextExpiry() (time.Time, bool) {
 }
 
 // List returns the runners of /api/ps, sorted by model; the real list shows only Model, Window and ExpiresAt. A model that is still
-// loading is missing, and an expiry moves with the clock until its runner has been idle once.
+// loading is missing, and the expiry of a busy runner moves with the clock.
 func (s *Scheduler) List() []Runner {
 	list := slices.Clone(s.runners)
 	for i, r := range list {
-		if r.ExpiresAt.IsZero() {
-			list[i].ExpiresAt = s.now.Add(r.KeepAlive)
+		if r.Users > 0 {
+			list[i].ExpiresAt = s.now.Add(max(r.KeepAlive, time.Second))
 		}
 	}
 	return list
@@ -91,8 +88,11 @@ func (s *Scheduler) String() string {
 		if !r.ExpiresAt.IsZero() {
 			b = fmt.Appendf(b, " expires=%v", r.ExpiresAt.Sub(s.now))
 		}
-		if r.Model == s.awaited {
-			b = append(b, " awaited"...)
+		if r.IsFitted {
+			b = append(b, " fitted"...)
+		}
+		if r.IsMarked {
+			b = append(b, " marked"...)
 		}
 		b = append(b, ']')
 	}

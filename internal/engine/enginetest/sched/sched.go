@@ -1,12 +1,12 @@
-// Package sched models how the scheduler of Ollama 0.40 loads and unloads models. It has no lock, clock or goroutine, so a
+// Package sched models how the scheduler of Ollama 0.41 loads and unloads models. It has no lock, clock or goroutine, so a
 // test can try every order of events. These are its rules:
 //
 //   - A request that matches a loaded runner uses it at once, ahead of all waiting requests. Its keep_alive, if it has one, replaces
 //     the runner's.
 //   - All other requests form a queue, and only the first of them, the pending load, makes progress.
-//   - If a runner is in the way, the pending load marks it by setting its keep-alive to 0, and sleeps until any runner unloads.
-//   - A keep_alive that reaches a marked runner erases the mark without waking the load. This is Ollama's deadlock.
-//   - A cancellation withdraws a queued request and aborts a load in progress, but a sleeping load stays and still evicts.
+//   - If a busy runner is in the way, the pending load marks it, and sleeps until any runner unloads. A marked runner takes no new
+//     request, and unloads when it is idle.
+//   - A cancellation withdraws a request. It aborts a load in progress, and removes the mark of a sleeping one.
 //
 // Unloading takes no time here, and a load that runs out of memory is not retried.
 package sched
@@ -29,17 +29,20 @@ type Config struct {
 	MaxRunners int
 	// Fits reports whether a request's model fits beside the loaded ones, of which there is at least one; nil means always.
 	Fits func(req Request, loaded []Runner) bool
+	// FittedWindow returns the window that a load has got, if its request has a LargestWindow; nil means the least.
+	FittedWindow func(req Request) int
 	// OnEvict, if set, is called just before a request unloads or marks a runner.
 	OnEvict func(req Request, victim Runner)
 }
 
 // Request asks for a runner. To model an empty request with keep_alive 0, call Unload instead.
 type Request struct {
-	ID        int            // chosen by the caller, and unique
-	Model     string         // names with the same weights are one model
-	Window    int            // the context length, after defaults and limits have been applied
-	Options   string         // any other options that need a reload if they change
-	KeepAlive *time.Duration // nil if the request has no keep_alive
+	ID            int            // chosen by the caller, and unique
+	Model         string         // names with the same weights are one model
+	Window        int            // the context length, after defaults and limits have been applied
+	LargestWindow int            // if set, Window is only the least, and a load takes what fits up to this
+	Options       string         // any other options that need a reload if they change
+	KeepAlive     *time.Duration // nil if the request has no keep_alive
 }
 
 // Runner is a loaded model.
@@ -50,6 +53,8 @@ type Runner struct {
 	KeepAlive time.Duration
 	ExpiresAt time.Time // does not move while the runner is busy
 	Users     int       // number of running requests
+	IsFitted  bool      // no request has named its window
+	IsMarked  bool      // it unloads as soon as it is idle
 }
 
 // Scheduler is the state of one Ollama. To model a restart, make a new one.
@@ -60,8 +65,7 @@ type Scheduler struct {
 	running []Request // sorted by ID
 	queue   []Request // begins with the pending load
 
-	awaited     string // the model that the pending load has marked, or "" if it is loading
-	isAbandoned bool   // the client of the pending load has left
+	awaited string // the model that the pending load has marked, or "" if it is loading
 }
 
 // New returns a scheduler with nothing loaded.
@@ -97,7 +101,12 @@ func (s *Scheduler) FinishLoad() {
 		return
 	}
 
-	s.runners = append(s.runners, Runner{Model: req.Model, Window: req.Window, Options: req.Options, KeepAlive: normalize(s.cfg.KeepAlive)})
+	r := Runner{Model: req.Model, Window: req.Window, Options: req.Options, KeepAlive: normalize(s.cfg.KeepAlive)}
+	r.IsFitted = req.LargestWindow > 0
+	if r.IsFitted && s.cfg.FittedWindow != nil {
+		r.Window = s.cfg.FittedWindow(req)
+	}
+	s.runners = append(s.runners, r)
 	slices.SortFunc(s.runners, func(a, b Runner) int { return cmp.Compare(a.Model, b.Model) })
 	s.schedule()
 }
@@ -114,9 +123,7 @@ func (s *Scheduler) End(id int) {
 	switch s.State(id) {
 	case Queued:
 		s.queue = slices.DeleteFunc(s.queue, hasID(id))
-	case Waiting:
-		s.isAbandoned = true
-	case Loading:
+	case Waiting, Loading:
 		s.queue = s.queue[1:]
 		s.schedule()
 	case Running:
@@ -128,6 +135,7 @@ func (s *Scheduler) End(id int) {
 func (s *Scheduler) Unload(model string) {
 	if r := s.runner(model); r != nil {
 		r.KeepAlive = 0
+		r.IsMarked = true
 		r.ExpiresAt = s.now
 		s.Advance(s.now)
 	}
@@ -147,7 +155,7 @@ func (s *Scheduler) Advance(now time.Time) {
 // useRunner starts a request if a loaded runner matches it.
 func (s *Scheduler) useRunner(req Request) bool {
 	r := s.runner(req.Model)
-	if r == nil || r.Window != req.Window || r.Options != req.Options {
+	if r == nil || !r.matches(req) {
 		return false
 	}
 
@@ -161,6 +169,21 @@ func (s *Scheduler) useRunner(req Request) bool {
 	return true
 }
 
+// matches reports whether a runner serves a request without a reload.
+func (r *Runner) matches(req Request) bool {
+	switch {
+	case r.IsMarked || r.Options != req.Options:
+		return false
+	case req.LargestWindow == 0:
+		return r.Window == req.Window
+	case r.IsFitted:
+		return r.Window >= req.Window
+	default:
+		// A request without num_ctx does not inherit another request's limit.
+		return r.Window >= req.LargestWindow
+	}
+}
+
 func (s *Scheduler) release(id int) {
 	i := slices.IndexFunc(s.running, hasID(id))
 	r := s.runner(s.running[i].Model)
@@ -169,27 +192,26 @@ func (s *Scheduler) release(id int) {
 	r.Users--
 	if r.Users == 0 {
 		r.ExpiresAt = s.now.Add(r.KeepAlive)
+		if r.IsMarked {
+			r.ExpiresAt = s.now
+		}
 		s.Advance(s.now)
 	}
 }
 
 // schedule works through the queue until a load begins or has to wait for a busy runner.
 func (s *Scheduler) schedule() {
+	// A runner that a client has unloaded keeps its mark.
+	if r := s.runner(s.awaited); r != nil && r.KeepAlive > 0 {
+		r.IsMarked = false
+	}
 	s.awaited = ""
-	for len(s.queue) > 0 {
-		if s.useRunner(s.queue[0]) {
-			s.queue = s.queue[1:]
-			continue
-		}
 
-		s.awaited = s.makeRoom(s.queue[0])
-		if s.awaited != "" || !s.isAbandoned {
-			return
-		}
-
-		// Ollama notices that the client has left only when the load begins.
+	for len(s.queue) > 0 && s.useRunner(s.queue[0]) {
 		s.queue = s.queue[1:]
-		s.isAbandoned = false
+	}
+	if len(s.queue) > 0 {
+		s.awaited = s.makeRoom(s.queue[0])
 	}
 }
 
@@ -200,7 +222,7 @@ func (s *Scheduler) makeRoom(req Request) (awaited string) {
 			s.cfg.OnEvict(req, *r)
 		}
 		if r.Users > 0 {
-			r.KeepAlive = 0
+			r.IsMarked = true
 			return r.Model
 		}
 		s.remove(r.Model)
@@ -214,9 +236,9 @@ func (s *Scheduler) victim(req Request) *Runner {
 		return r
 	}
 
-	// Idle runners go first, then those with the shortest keep-alive, then the first by name. The last use does not count.
+	// Idle runners go first, then those with the shortest keep-alive, then the one that was used longest ago.
 	first := slices.MinFunc(s.runners, func(a, b Runner) int {
-		return cmp.Or(cmp.Compare(min(a.Users, 1), min(b.Users, 1)), cmp.Compare(a.KeepAlive, b.KeepAlive))
+		return cmp.Or(cmp.Compare(min(a.Users, 1), min(b.Users, 1)), cmp.Compare(a.KeepAlive, b.KeepAlive), a.ExpiresAt.Compare(b.ExpiresAt))
 	})
 	return s.runner(first.Model)
 }

@@ -38,53 +38,32 @@ func TestOnlyARequestForALoadedRunnerPassesThePendingLoad(t *testing.T) {
 	check(t, s, "[a/0/ keep=1s][b/0/ keep=1s](1 running a)(2 running b)(4 running b)(5 running a)")
 }
 
-func TestAKeepAliveThatReachesAMarkedRunnerDeadlocks(t *testing.T) {
+func TestARunnerThatMustMakeRoomTakesNoNewRequest(t *testing.T) {
 	for _, pending := range []Request{{Model: "b"}, {Model: "a", Window: 8}, {Model: "a", Options: "cpu"}} {
-		for keep, want := range map[*time.Duration]State{nil: Loading, new(time.Duration): Loading, new(time.Hour): Waiting} {
-			s := busy(1)
-			s.Arrive(pending)
-			s.Arrive(Request{ID: 2, Model: "a", KeepAlive: keep})
-			s.End(1)
-			s.End(2)
-			if s.State(0) != want || s.Deadlocked() != (want == Waiting) {
-				t.Errorf("got %s, deadlocked: %t; want request 0 %s", s, s.Deadlocked(), want)
-			}
-
-			s.Advance(start.Add(time.Hour))
-			if s.State(0) != Loading {
-				t.Errorf("after the expiry: got %s, want request 0 loading", s)
-			}
+		s := busy(1)
+		s.Arrive(pending)
+		s.Arrive(Request{ID: 2, Model: "a", KeepAlive: new(time.Hour)})
+		s.End(1)
+		if s.State(0) != Loading || s.State(2) != Queued {
+			t.Errorf("got %s, want request 0 loading and request 2 queued", s)
 		}
 	}
 }
 
-func TestAnyUnloadEndsADeadlock(t *testing.T) {
-	s := busy(0)
-	load(s, Request{ID: 2, Model: "b"})
-	s.Arrive(Request{ID: 3, Model: "a", Window: 8})
-	s.Arrive(Request{ID: 4, Model: "a", KeepAlive: new(-time.Second)})
-	s.End(1)
-	s.End(4)
-	s.Unload("b")
-	if got := s.WaitsFor(); got != "a" {
-		t.Errorf("while b is busy, the load waits for %q, want a", got)
-	}
-
-	s.End(2)
-	check(t, s, "(3 loading a/8/)")
-}
-
-func TestACancelledLoadKeepsWaitingAndEvicts(t *testing.T) {
+func TestACancelledLoadLeavesTheRunnerToThoseBehindIt(t *testing.T) {
 	s := busy(1)
 	s.Arrive(Request{ID: 2, Model: "b"})
-	s.Arrive(Request{ID: 3, Model: "c"})
+	s.Arrive(Request{ID: 3, Model: "a"})
 	s.End(2)
-	s.End(3)
+	check(t, s, "[a/0/ keep=1s](1 running a)(3 running a)")
+}
 
-	clone := s.Clone()
-	clone.End(1)
-	check(t, clone, "")
-	check(t, s, "[a/0/ keep=0s awaited](1 running a)(2 abandoned b/0/)")
+func TestARequestAfterAnUnloadWaitsForANewRunner(t *testing.T) {
+	s := busy(0)
+	s.Unload("a")
+	s.Arrive(Request{ID: 2, Model: "a", KeepAlive: new(time.Hour)})
+	s.End(1)
+	check(t, s, "(2 loading a/0/ keep=1h0m0s)")
 }
 
 func TestTheIdleRunnerWithTheShortestKeepAliveIsEvicted(t *testing.T) {
@@ -100,14 +79,12 @@ func TestTheIdleRunnerWithTheShortestKeepAliveIsEvicted(t *testing.T) {
 	check(t, s, "[a/0/ keep=1s][b/0/ keep=9s expires=1s](1 running a)(4 loading d/0/)")
 }
 
-func TestTheListedExpiryMovesUntilTheRunnerHasBeenIdle(t *testing.T) {
+func TestTheListedExpiryOfABusyRunnerMovesWithTheClock(t *testing.T) {
 	s := busy(0)
-	for id := 1; id <= 2; id++ {
-		s.Advance(start.Add(time.Duration(id) * time.Minute))
-		if got, want := s.List()[0].ExpiresAt.Sub(start), 61*time.Second; got != want {
-			t.Errorf("during request %d: got an expiry after %v, want %v", id, got, want)
-		}
-		s.End(id)
-		s.Arrive(Request{ID: id + 1, Model: "a"})
+	s.End(1)
+	s.Arrive(Request{ID: 2, Model: "a"})
+	s.Advance(start.Add(time.Minute))
+	if got, want := s.List()[0].ExpiresAt.Sub(start), 61*time.Second; got != want {
+		t.Errorf("got an expiry after %v, want %v", got, want)
 	}
 }
