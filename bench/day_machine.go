@@ -150,7 +150,7 @@ func (h *household) startMachine(ctx context.Context, hw hardware) (m *machine, 
 		settings = append(settings, fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", h.workload.windowByHand))
 	}
 	if h.workload.twin != "" {
-		settings = append(settings, "SCRIPTED_TWIN="+filepath.Join(h.installed, h.workload.twin+".gguf"))
+		settings = append(settings, "OLLAMA_NUM_PARALLEL=1", "SCRIPTED_TWIN="+filepath.Join(h.installed, h.workload.twin+".gguf"))
 	}
 	vramMiB := 0
 	if hw.hasGPU {

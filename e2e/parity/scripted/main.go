@@ -1,10 +1,10 @@
 // Command scripted stands in for llama-server below a real Ollama, and records what reaches the model. It computes nothing.
 //
 // It appends a line of JSON to the file SCRIPTED_LOG for each load, tokenized text and accepted prompt. Like the real server, it
-// refuses a prompt that does not fit its context window.
+// refuses a prompt that does not fit its context window. SCRIPTED_ROOM limits a window that Ollama leaves open; see window.go.
 //
-// With SCRIPTED_REAL, it first starts that llama-server with the same arguments. The real one only takes memory, and tells Ollama
-// where the model is loaded. Embedding models get no real server, unless they are paced.
+// With SCRIPTED_REAL, it first starts that llama-server with the same arguments. The real one only takes memory, fits the
+// window, and tells Ollama where the model is loaded. Models that are kept off the GPU get none, nor do embedding models without a pace.
 //
 // With SCRIPTED_PACE, loads and tokens take time, and the prompt sets the length of the response; see pace.go.
 // With SCRIPTED_TWIN too, llama.cpp decides how much of a prompt is cached; see twin.go.
@@ -13,13 +13,11 @@ package main
 import (
 	"bytes"
 	"encoding/json"
-	"io"
 	"log"
 	"net"
 	"net/http"
 	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"time"
 )
@@ -42,18 +40,24 @@ func main() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	total, _ := strconv.Atoi(argument(args, "-c")) // Ollama writes numbers here
-	slots, _ := strconv.Atoi(argument(args, "-np"))
-	s := &server{window: total / max(slots, 1), log: json.NewEncoder(file), pieces: map[int]string{}, pace: newPace(argument(args, "--model"))}
-	s.isClassifier = slices.Contains(args, "--embedding") && hasOutputLabels(argument(args, "--model"))
-	s.record(entry{Event: "load", Weights: argument(args, "--model"), GPULayers: argument(args, "-ngl")})
-	s.holdLoad()
-	if realServer == "" || (slices.Contains(args, "--embedding") && s.pace == nil) {
-		log.Print("load_tensors: CPU model buffer size = 20.00 MiB")
-	} else if err := load(realServer, args, s.pace); err != nil {
-		log.Fatal(err)
+
+	weights, isEmbedder := argument(args, "--model"), slices.Contains(args, "--embedding")
+	s := &server{
+		window: windowFor(args), isFitted: isFitted(args), sharesCache: sharesCache(args),
+		isClassifier: isEmbedder && bytes.Contains(headerOf(weights), []byte(".classifier.output_labels")),
+		log:          json.NewEncoder(file), pieces: map[int]string{}, pace: newPace(weights),
 	}
-	if s.twin, err = startTwin(realServer, args); err != nil {
+	s.record(entry{Event: "load", Weights: weights, GPULayers: argument(args, "-ngl")})
+	s.holdLoad()
+
+	if realServer == "" || argument(args, "--device") == "none" || (isEmbedder && s.pace == nil) {
+		log.Print("load_tensors: CPU model buffer size = 20.00 MiB")
+	} else if window, err := load(realServer, args, s.pace); err != nil {
+		log.Fatal(err)
+	} else if s.isFitted {
+		s.window = window
+	}
+	if s.twin, err = startTwin(realServer, args, s.window); err != nil {
 		log.Fatal(err)
 	}
 	if s.pace != nil {
@@ -71,39 +75,30 @@ func argument(args []string, name string) string {
 	return args[at+1]
 }
 
-// hasOutputLabels reports whether the header of a GGUF file names the outputs of a classification head.
-func hasOutputLabels(path string) bool {
-	file, err := os.Open(path)
-	if err != nil {
-		return false
-	}
-	defer file.Close()
-
-	const maxHeaderBytes = 16 << 20
-	header, err := io.ReadAll(io.LimitReader(file, maxHeaderBytes))
-	return err == nil && bytes.Contains(header, []byte(".classifier.output_labels"))
-}
-
 type server struct {
 	isClassifier bool
 	window       int
+	isFitted     bool
+	sharesCache  bool
 	pace         *pace // nil without SCRIPTED_PACE
 	twin         *twin // nil without SCRIPTED_TWIN
 
-	mu     sync.Mutex
-	log    *json.Encoder
-	pieces map[int]string // the text of each token that was handed out
+	mu       sync.Mutex
+	log      *json.Encoder
+	pieces   map[int]string // the text of each token that was handed out
+	occupied int            // by the running prompts, in tokens
 }
 
 // entry is a line of the log.
 type entry struct {
-	Event     string // load, ready, tokenize, prompt, prefill or held
+	Event     string // load, ready, tokenize, prompt, refusal, prefill or held
 	At        time.Time
 	Weights   string
 	GPULayers string // of a load; "" leaves them to llama.cpp
-	Window    int
+	Window    int    // a real server's fitted window is known only from "ready" on
+	IsFitted  bool
 	Tokens    int            // of a prefill, only those that were not cached
-	Text      string         // a prompt, or the end of a tokenized text
+	Text      string         // a prompt, or the end of a tokenized or refused text
 	Sampling  map[string]any // all fields of the request except its prompt
 }
 
@@ -111,7 +106,7 @@ func (s *server) record(e entry) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	e.At = time.Now()
-	e.Window = s.window
+	e.Window, e.IsFitted = s.window, s.isFitted
 	if err := s.log.Encode(e); err != nil {
 		log.Fatal(err)
 	}

@@ -70,8 +70,9 @@ func (p *pace) Write(text []byte) (int, error) {
 	return os.Stderr.Write(text)
 }
 
+// number returns 0 for an empty text.
 func number(digits string) int {
-	n, _ := strconv.Atoi(digits) // a regular expression has matched them
+	n, _ := strconv.Atoi(digits)
 	return n
 }
 

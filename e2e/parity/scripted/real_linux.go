@@ -1,6 +1,7 @@
 package main
 
 import (
+	"io"
 	"log"
 	"net"
 	"net/http"
@@ -11,6 +12,8 @@ import (
 	"slices"
 	"syscall"
 	"time"
+
+	"github.com/tidwall/gjson"
 )
 
 // become replaces this process with a program.
@@ -18,8 +21,8 @@ func become(program string, args []string) error {
 	return syscall.Exec(program, append([]string{program}, args...), os.Environ())
 }
 
-// load starts a real llama-server on another address, and returns when it has loaded the model. Each process ends with the other.
-func load(program string, args []string, paced *pace) error {
+// load starts a real llama-server on another address, and returns the context window of the loaded model. Each process ends with the other.
+func load(program string, args []string, paced *pace) (window int, err error) {
 	// This process holds its port on 127.0.0.1, so no other runner can choose it.
 	const host = "127.0.0.2"
 	address := net.JoinHostPort(host, argument(args, "--port"))
@@ -42,7 +45,14 @@ func load(program string, args []string, paced *pace) error {
 		command.Dir, *model = filepath.Split(*model)
 	}
 	keepRunning(command, address)
-	return nil
+
+	resp, err := http.Get("http://" + address + "/props")
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	props, err := io.ReadAll(resp.Body)
+	return int(gjson.GetBytes(props, "default_generation_settings.n_ctx").Int()), err
 }
 
 // keepRunning starts a llama-server, and returns when it is healthy at an address.

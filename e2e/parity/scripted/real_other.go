@@ -12,6 +12,6 @@ var errNoRealServer = errors.New("SCRIPTED_REAL needs Linux")
 
 func become(string, []string) error { return errNoRealServer }
 
-func load(string, []string, *pace) error { return errNoRealServer }
+func load(string, []string, *pace) (int, error) { return 0, errNoRealServer }
 
 func keepRunning(*exec.Cmd, string) { log.Fatal(errNoRealServer) }

@@ -27,25 +27,33 @@ func (s *server) routes() http.Handler {
 		})
 	}
 	handle("GET /health", func(w http.ResponseWriter, _ gjson.Result) { send(w, object{"status": "ok"}) })
+	handle("GET /props", func(w http.ResponseWriter, _ gjson.Result) {
+		send(w, object{"default_generation_settings": object{"n_ctx": s.window}})
+	})
 	handle("POST /tokenize", func(w http.ResponseWriter, q gjson.Result) {
-		text := q.Get("content").Str
-		ids := s.encode(text)
-		s.record(entry{Event: "tokenize", Tokens: len(ids), Text: text[max(len(text)-300, 0):]})
+		ids := s.tokensOf(q.Get("content"))
+		s.record(entry{Event: "tokenize", Tokens: len(ids), Text: s.endOf(ids)})
 		send(w, object{"tokens": ids})
 	})
 	handle("POST /detokenize", func(w http.ResponseWriter, q gjson.Result) {
-		send(w, object{"content": s.decode(idsOf(q.Get("tokens")))})
+		send(w, object{"content": s.decode(s.tokensOf(q.Get("tokens")))})
 	})
 	handle("POST /apply-template", func(w http.ResponseWriter, q gjson.Result) { send(w, object{"prompt": render(q).text}) })
-	mux.HandleFunc("POST /completion", func(w http.ResponseWriter, r *http.Request) {
-		if body, err := io.ReadAll(r.Body); err == nil {
-			s.complete(r.Context(), w, gjson.ParseBytes(body))
-		}
-	})
-	handle("POST /v1/chat/completions", s.chat)
+	generate := func(pattern string, respond func(context.Context, http.ResponseWriter, gjson.Result)) {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			if body, err := io.ReadAll(r.Body); err == nil {
+				respond(r.Context(), w, gjson.ParseBytes(body))
+			}
+		})
+	}
+	generate("POST /completion", s.complete)
+	generate("POST /v1/chat/completions", s.chat)
 	handle("POST /v1/embeddings", s.embed)
 	return mux
 }
+
+// endOf returns the text of a prompt's last tokens.
+func (s *server) endOf(ids []int) string { return s.decode(ids[max(len(ids)-300, 0):]) }
 
 // send ignores errors, because Ollama may leave at any time.
 func send(w io.Writer, value any) { _ = json.NewEncoder(w).Encode(value) }
@@ -56,19 +64,13 @@ func sendEvent(w io.Writer, value any) {
 	fmt.Fprint(w, "\n")
 }
 
-func idsOf(list gjson.Result) (ids []int) {
-	for _, id := range list.Array() {
-		ids = append(ids, int(id.Int()))
-	}
-	return ids
-}
-
 // mediaMarker stands for a picture in a prompt.
 var mediaMarker = os.Getenv("LLAMA_MEDIA_MARKER")
 
 // prompt is what the model reads.
 type prompt struct {
 	text        string
+	ids         []int // if Ollama has sent a list
 	images      int
 	imageTokens int
 }
@@ -113,8 +115,12 @@ func (s *server) accept(w http.ResponseWriter, q gjson.Result, p prompt) int {
 		return 0
 	}
 	p.text = strings.ReplaceAll(p.text, mediaMarker, "<image>") // the marker differs between processes
-	tokens := len(split(p.text)) + p.imageTokens
+	if p.ids == nil {
+		p.ids = s.encode(p.text)
+	}
+	tokens := len(p.ids) + p.imageTokens
 	if tokens >= s.window {
+		s.record(entry{Event: "refusal", Tokens: tokens, Text: s.endOf(p.ids)})
 		message := fmt.Sprintf("request (%d tokens) exceeds the available context size (%d tokens), try increasing it", tokens, s.window)
 		w.WriteHeader(http.StatusBadRequest)
 		send(w, object{"error": object{
@@ -130,6 +136,13 @@ func (s *server) accept(w http.ResponseWriter, q gjson.Result, p prompt) int {
 	}
 	s.record(entry{Event: "prompt", Tokens: tokens, Text: p.text, Sampling: sampling})
 	return tokens
+}
+
+// begin returns when a prompt has its place in the KV cache. It sends the headers, by which Ollama counts a request as running.
+func (s *server) begin(ctx context.Context, w http.ResponseWriter, tokens int) (end func()) {
+	end = s.occupy(ctx, tokens)
+	_ = http.NewResponseController(w).Flush() // Ollama may have left
+	return end
 }
 
 func (s *server) embed(w http.ResponseWriter, q gjson.Result) {
@@ -155,7 +168,8 @@ func (s *server) complete(ctx context.Context, w http.ResponseWriter, q gjson.Re
 	p := prompt{text: given.Str}
 	switch {
 	case given.IsArray():
-		p.text = s.decode(idsOf(given))
+		p.ids = s.tokensOf(given)
+		p.text = s.decode(p.ids)
 	case given.IsObject():
 		p.text = given.Get("prompt_string").Str
 		for _, image := range given.Get("multimodal_data").Array() {
@@ -166,6 +180,8 @@ func (s *server) complete(ctx context.Context, w http.ResponseWriter, q gjson.Re
 	if tokens == 0 {
 		return
 	}
+	defer s.begin(ctx, w, tokens)()
+
 	if s.pace != nil {
 		s.completeAtPace(ctx, w, q, p.text)
 		return
@@ -183,12 +199,14 @@ func (s *server) complete(ctx context.Context, w http.ResponseWriter, q gjson.Re
 	sendEvent(w, object{"content": "", "stop": true, "stop_type": stop, "timings": timings(tokens, len(words))})
 }
 
-func (s *server) chat(w http.ResponseWriter, q gjson.Result) {
+func (s *server) chat(ctx context.Context, w http.ResponseWriter, q gjson.Result) {
 	p := render(q)
 	tokens := s.accept(w, q, p)
 	if tokens == 0 {
 		return
 	}
+	defer s.begin(ctx, w, tokens)()
+
 	words, limited := respond(q, p.text)
 	for sent, word := range words {
 		s.holdResponse(w, p.text, sent)
@@ -209,9 +227,6 @@ func timings(prompt, output int) object {
 // respond returns the tokens of a response, and whether its limit has ended it. It depends only on the end of the prompt: the
 // model thinks after an open <think>, and calls the tool write after one of the words in calls. With COUNT anywhere, it counts.
 func respond(q gjson.Result, text string) (words []string, limited bool) {
-	if strings.Contains(text, "SLOWLY") { // as long as a real load and a short response take together
-		time.Sleep(2 * time.Second)
-	}
 	if strings.HasSuffix(text, "<think>\n") {
 		words = []string{"Let", " me", " see.", "</think>", "\n\n"}
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"strings"
 	"unicode/utf8"
+
+	"github.com/tidwall/gjson"
 )
 
 // split cuts a text into tokens. Up to eight letters are one token with the space before them, and so is each other character.
@@ -54,6 +56,20 @@ func (s *server) encode(text string) []int {
 		id := int(crc32.ChecksumIEEE([]byte(piece)) >> 1)
 		s.pieces[id] = piece
 		ids = append(ids, id)
+	}
+	return ids
+}
+
+// tokensOf returns the ids of a text, or of a list of texts and ids. Ollama sends such lists to keep the text of messages apart from
+// the markup around them.
+func (s *server) tokensOf(content gjson.Result) []int {
+	ids := []int{}
+	for _, part := range content.Array() {
+		if part.Type == gjson.Number {
+			ids = append(ids, int(part.Int()))
+		} else {
+			ids = append(ids, s.encode(part.Str)...)
+		}
 	}
 	return ids
 }

@@ -12,6 +12,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strconv"
 
 	"github.com/tidwall/gjson"
 )
@@ -26,7 +27,7 @@ const twinWords = 3800
 type twin struct{ address string }
 
 // startTwin runs the model that SCRIPTED_TWIN names, with the runner's context window and batch size. It returns nil if that is not set.
-func startTwin(program string, runnerArgs []string) (*twin, error) {
+func startTwin(program string, runnerArgs []string, window int) (*twin, error) {
 	model := os.Getenv("SCRIPTED_TWIN")
 	if model == "" {
 		return nil, nil
@@ -36,8 +37,8 @@ func startTwin(program string, runnerArgs []string) (*twin, error) {
 	}
 
 	const host = "127.0.0.3" // see load
-	args := []string{"--model", filepath.Base(model), "--host", host, "--threads", "1", "--flash-attn", "off"}
-	for _, name := range []string{"--port", "-c", "-np", "-b", "-ub"} {
+	args := []string{"--model", filepath.Base(model), "--host", host, "--threads", "1", "--flash-attn", "off", "-c", strconv.Itoa(window)}
+	for _, name := range []string{"--port", "-np", "-b", "-ub"} {
 		if value := argument(runnerArgs, name); value != "" {
 			args = append(args, name, value)
 		}
