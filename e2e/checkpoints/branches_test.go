@@ -56,7 +56,6 @@ func TestFromTheThirdRequestOnOnlyWhatFollowsTheBranchIsProcessed(t *testing.T) 
 	for _, m := range []model{hybrid, sliding} {
 		t.Run(m.parser, func(t *testing.T) {
 			t.Parallel()
-			m.batch = 512
 			o := borrowOllama(t, m, 1)
 			n := startNode(t, "pc", o.url())
 			d := dice{rand.New(rand.NewPCG(1, 1))}

@@ -49,7 +49,7 @@ func drawSetup(seed int) setup {
 	d := dice{rand.New(rand.NewPCG(uint64(seed), 1))}
 	s := setup{seed: seed, kind: kinds[seed%len(kinds)], model: hybrid, slots: 1}
 
-	// Ollama gives a hybrid model one slot, whatever its setting says.
+	// Ollama 0.40 gives a hybrid model one slot, whatever its setting says.
 	if d.chance(0.5) {
 		s.model = sliding
 		s.model.renderer = oneOf(d, "gemma4-small", "gemma4-large")
@@ -60,8 +60,8 @@ func drawSetup(seed int) setup {
 		s.model.renderer = qwen38
 	}
 
-	// A GPU with little room gets the smaller batch.
-	s.model.batch = oneOf(d, 0, 512)
+	// On a GPU, Ollama sets the larger batch.
+	s.model.batch = oneOf(d, 1024, 0)
 	s.users = oneOf(d, 0, 0, 0, 1, 2, 3)
 	s.isChinese = d.chance(0.2)
 	s.restarts = oneOf(d, 0, 0, 0, 0.1)

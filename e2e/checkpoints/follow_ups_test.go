@@ -196,7 +196,7 @@ func BenchmarkInterruption(b *testing.B) {
 	const taskTokens, batch = 10000, 1024
 	needPrograms(b)
 	m := hybrid
-	m.weights.Width = 256
+	m.weights.Width, m.batch = 256, batch
 	o := borrowOllama(b, m, 1)
 	n := startNode(b, "pc", o.url())
 	d := dice{rand.New(rand.NewPCG(1, 1))}

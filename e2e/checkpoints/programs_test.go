@@ -27,7 +27,7 @@ import (
 
 const (
 	patience = 2 * time.Minute
-	// contextLength holds every prompt, so Ollama alone truncates none. Ollama chooses a batch of 1,024 tokens for it.
+	// contextLength holds every prompt, so Ollama alone truncates none.
 	contextLength = 16384
 	modelName     = "m"
 
@@ -285,7 +285,7 @@ func stopIdleOllamas() {
 type model struct {
 	weights          tinymodel.ChatSpec
 	renderer, parser string
-	batch            int // 0 leaves the choice to Ollama
+	batch            int // with 0, Ollama names none on a CPU, and llama.cpp takes 512
 }
 
 // qwen38 is the renderer that moves later system messages into the first one.

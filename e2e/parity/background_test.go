@@ -43,7 +43,8 @@ func (w writer) backgroundJob(number int) backgroundJob {
 	job := &client{
 		name: "a background job", route: oneOf(w.dice, routes...), model: oneOf(w.dice, w.models[:2]...),
 		system: w.chance(0.6), stream: w.chance(0.6),
-		limit: w.maybe(0.3, 4096), temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
+		limit: w.maybe(0.4, 4096), limitsCompletion: w.chance(0.5),
+		temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
 	}
 	asker := &client{name: "a question", route: oneOf(w.dice, routes...), model: job.model, stream: w.chance(0.5)}
 	b := backgroundJob{job: job, asker: asker, number: number, style: oneOf(w.dice, styles...), tokens: oneOf(w.dice, 10, 200, 1000)}
@@ -87,7 +88,7 @@ func (b backgroundJob) request(p *pen) request {
 	if b.hasPicture {
 		asked.images = []string{picture(100)}
 	}
-	r := requestOf(b.job, asked)
+	r := b.job.request(asked)
 
 	if b.job.route == generateRoute {
 		more := given(object{"think": b.thinks(), "images": when(b.hasPicture, asked.images), "context": when(b.hasContext, []int{1, 2, 3})})
@@ -126,7 +127,7 @@ func (b backgroundJob) play(d *day) {
 func (b backgroundJob) playAndCheck(d *day, id string) (gaveWay bool) {
 	p := &pen{step: b.number}
 	job := b.request(p)
-	question := requestOf(b.asker, message{role: user, text: p.text(prose, 1)})
+	question := b.asker.request(message{role: user, text: p.text(prose, 1)})
 
 	var alone, ours, responseAlone, reply outcome
 	alone.response = job.sendTo(d.alone.url)
@@ -147,8 +148,8 @@ func (b backgroundJob) playAndCheck(d *day, id string) (gaveWay bool) {
 	if *verbose {
 		d.t.Logf("alone: %s\nnode:  %s, paused: %t", &alone, &ours, ours.wasPaused)
 	}
-	d.checkStatus(alone, ours)
-	d.checkStatus(responseAlone, reply)
+	d.checkStatus(job, alone, ours)
+	d.checkStatus(question, responseAlone, reply)
 	if d.findings != nil || alone.status != http.StatusOK {
 		return false
 	}
@@ -160,13 +161,8 @@ func (b backgroundJob) playAndCheck(d *day, id string) (gaveWay bool) {
 	}
 	d.checkAfter(job, alone, ours)
 
-	hasOneSlot := d.settings.get("OLLAMA_NUM_PARALLEL") == ""
+	hasOneSlot := d.settings.get("OLLAMA_NUM_PARALLEL") == "" && d.setup.vram == 0
 	return gaveWay && (ours.wasPaused || !hasOneSlot)
-}
-
-func requestOf(c *client, asked message) request {
-	history := []message{asked}
-	return request{method: http.MethodPost, route: c.route, model: c.model, body: c.body(history), imageRoom: imageRoom(history)}
 }
 
 func (r request) sendTo(url string, header ...string) response {

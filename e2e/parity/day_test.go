@@ -3,7 +3,7 @@ package parity
 import (
 	"fmt"
 	"net/http"
-	"path/filepath"
+	"regexp"
 	"strings"
 	"sync"
 	"syscall"
@@ -29,15 +29,7 @@ type day struct {
 	base      string            // from which the derived model was created last
 
 	loaded, loadedAlone map[string]runner // after the last step, by their weights
-	inherited           map[string]runner // from before the node's last restart
-	advertised          map[string]int    // after the last step, by name
-	readWhole           map[string]int    // the longest such prompt of each model, in tokens
-	usedAt              map[string]time.Time
-	grownUntil          map[string]time.Time // when a direct request last met a grown window
-	setbacks            map[string]int       // loads by the owner
-	sparedLoad          map[string]bool      // only Ollama alone has loaded these weights since the node last did
-	examined            map[string]bool      // see loadsForDefault
-	skew                time.Duration        // the most by which one machine has responded later than the other
+	skew                time.Duration     // the most by which one machine has responded later than the other
 }
 
 // finding is a broken rule.
@@ -50,9 +42,7 @@ func (d *day) broke(rule, format string, args ...any) {
 func beginDay(t *testing.T, s setup) *day {
 	d := &day{
 		t: t, setup: s, settings: s.settings, alone: newOllamaOf(t, s), behind: newOllamaOf(t, s),
-		histories: map[*client][]message{}, weights: map[string]string{}, readWhole: map[string]int{},
-		usedAt: map[string]time.Time{}, setbacks: map[string]int{}, examined: map[string]bool{}, sparedLoad: map[string]bool{},
-		grownUntil: map[string]time.Time{},
+		histories: map[*client][]message{}, weights: map[string]string{},
 	}
 	d.alone.serve(s.settings)
 	d.behind.serve(s.settings)
@@ -67,22 +57,7 @@ func beginDay(t *testing.T, s setup) *day {
 		d.weights[m.Get("digest").Str] = m.Get("name").Str
 	}
 	d.checkModelList()
-	d.awaitManifests()
 	return d
-}
-
-// awaitManifests waits until the node has read each model's manifest from a container. It gives the model a second name for that,
-// which must be gone before the day begins.
-func (d *day) awaitManifests() {
-	if !d.setup.container {
-		return
-	}
-	for _, m := range d.behind.list("/api/tags") {
-		kept := filepath.Join(d.node.folder, "data", "*", "manifests", m.Get("digest").Str)
-		if !within(patience, func() bool { files, _ := filepath.Glob(kept); return files != nil }) {
-			d.t.Fatalf("the node does not get the manifest of %s", m.Get("name"))
-		}
-	}
 }
 
 // skipIfSpoiled ends a day on which a runner's port was taken, unless a rule is already broken. Ollama chooses the port before it
@@ -115,7 +90,8 @@ type outcome struct {
 	response
 	loads   []record
 	prompts []record
-	counted int // the longest text that Ollama had tokenized
+	counted int    // the longest text that Ollama had tokenized
+	last    record // the runner's last record, which has its window
 
 	wasPaused bool
 }
@@ -125,17 +101,24 @@ func (o *outcome) add(records []record) {
 		switch r.Event {
 		case "load":
 			o.loads = append(o.loads, r)
+		case "ready":
+			if len(o.loads) > 0 {
+				o.loads[len(o.loads)-1].Window = r.Window
+			}
 		case "prompt":
 			o.prompts = append(o.prompts, r)
 		}
 		o.counted = max(o.counted, r.Tokens)
+		o.last = r
 	}
 }
 
 // saysTooLong reports whether Ollama has refused a prompt for its length, or has dropped the question that a template needs.
 func (o *outcome) saysTooLong() bool {
-	return o.status != http.StatusOK && (strings.Contains(o.text, "context") || strings.Contains(o.text, "no user query"))
+	return o.status != http.StatusOK && tooLong.MatchString(o.text)
 }
+
+var tooLong = regexp.MustCompile(`context|prompt is too long|no user query`)
 
 // read returns the prompt to which the model has responded.
 func (o *outcome) read() record {
@@ -152,7 +135,23 @@ type request struct {
 	directly            bool // past the node
 	toOwnNode           bool // past a separate entry node
 	imageRoom           int  // see imageRoom
-	unloads             bool // it has keep_alive 0
+	numCtx, keepAlive   any  // as in the body
+}
+
+// isReadWhole reports whether the model has surely read all of the request. A template may also lose the model's own messages, which
+// have no markers.
+func (r request) isReadWhole(o outcome) bool {
+	return o.status == http.StatusOK && r.hasAllMarkers(o) && o.counted+r.imageRoom < o.last.Window
+}
+
+func (r request) hasAllMarkers(o outcome) bool {
+	return len(without(markers.FindAllString(r.body, -1), markers.FindAllString(o.read().Text, -1))) == 0
+}
+
+// mayBeRescued reports whether a prompt is too long for the window of Ollama alone, and nobody has asked for that window.
+func (r request) mayBeRescued(alone outcome) bool {
+	isTooLong := alone.saysTooLong() || len(alone.prompts) > 0 && !r.isReadWhole(alone)
+	return isTooLong && alone.last.IsFitted && r.numCtx == nil && !r.directly && r.model != embedder
 }
 
 // send sends a request to both machines at once.
@@ -190,7 +189,7 @@ func (d *day) send(r request) (alone, ours outcome) {
 }
 
 func (o *outcome) String() string {
-	return fmt.Sprintf("status %d, %d tokens read in a window of %d, loads %v", o.status, o.read().Tokens, o.read().Window, windowsOf(o.loads))
+	return fmt.Sprintf("status %d, %d tokens read in a window of %d, loads %v", o.status, o.read().Tokens, o.last.Window, windowsOf(o.loads))
 }
 
 func windowsOf(loads []record) (windows []int) {
@@ -200,25 +199,31 @@ func windowsOf(loads []record) (windows []int) {
 	return windows
 }
 
+// change sends a request that changes the model list, and compares the status.
+func (d *day) change(r request) {
+	alone, ours := d.send(r)
+	d.checkStatus(r, alone, ours)
+}
+
 // converse sends a client's conversation, and checks all rules.
 func (d *day) converse(c *client) {
-	r := request{method: http.MethodPost, route: c.route, model: c.model, body: c.body(d.histories[c])}
-	r.imageRoom, r.unloads = imageRoom(d.histories[c]), c.keepAlive == 0
+	r := c.request(d.histories[c]...)
 	alone, ours := d.send(r)
-	d.checkStatus(alone, ours)
+	d.checkStatus(r, alone, ours)
+	d.checkWindow(r, alone, ours)
 	if ours.status == http.StatusOK {
 		d.checkReading(c, r, alone, ours)
 	}
 	d.checkAfter(r, alone, ours)
 }
 
-// ask sends a request that no window grows for, and checks all rules.
+// ask sends a request without a conversation, and checks all rules.
 func (d *day) ask(r request) {
 	if r.directly {
 		d.awaitLoaded()
 	}
 	alone, ours := d.send(r)
-	d.checkStatus(alone, ours)
+	d.checkStatus(r, alone, ours)
 	if alone.status == http.StatusOK && ours.status == http.StatusOK {
 		d.checkResponse(alone, ours, true)
 		if len(ours.prompts) > len(alone.prompts) {

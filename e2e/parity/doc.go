@@ -7,13 +7,14 @@
 //
 // After each step, these rules hold:
 //
-//  1. The node serves every request that Ollama alone serves, with the same sampling parameters and fields.
+//  1. The client gets the same status and body as from Ollama alone, and the model gets the same prompt and sampling parameters.
 //  2. The model reads at least what it reads with Ollama alone.
-//  3. If it reads less than the whole prompt, the response says so. That happens only beyond the advertised length, or for a limit
-//     that internal/window/README.md names.
-//  4. A prompt that was read whole is read whole again under the same conditions.
-//  5. The keep-alive, the model list and the owner's pinned models are as with Ollama alone.
-//  6. Beyond Ollama's own loads, there are only those that a larger window needs.
+//  3. If it reads less than the whole prompt, the response says so.
+//  4. The context window is the one that Ollama alone has, with two exceptions. A prompt that is too long for a window that Ollama has
+//     fitted may be rescued, which reloads or unloads idle models that nobody has pinned. And a request whose prompt fits its num_ctx
+//     may share a larger window that is already loaded.
+//  5. The loaded models, their keep-alives and the model list are as with Ollama alone.
+//  6. Only a rescue costs more loads than Ollama alone makes. A check of a prompt's length costs none.
 //  7. A background job gives way to a question, and its response still equals that of Ollama alone.
 //
 // In some steps requests overlap: the runner holds one while others arrive (overlap_test.go). Each must keep rules 1 to 3, and:

@@ -12,7 +12,7 @@ import (
 type setup struct {
 	seed       int // decides the identities of the nodes
 	settings   settings
-	maxWindow  int  // context.max
+	room       int  // the tokens of KV cache that a model gets in RAM, if Ollama fits its window
 	container  bool // the node cannot read Ollama's files
 	entryApart bool // clients use a second node, which has no engine
 	vram       int  // MiB of a simulated GPU, or 0
@@ -22,8 +22,8 @@ type setup struct {
 }
 
 func (s setup) String() string {
-	text := fmt.Sprintf("%s, context.max %d, in a container: %t, separate entry node: %t, VRAM: %d MiB",
-		s.settings, s.maxWindow, s.container, s.entryApart, s.vram)
+	text := fmt.Sprintf("%s, room for %d tokens, in a container: %t, separate entry node: %t, VRAM: %d MiB",
+		s.settings, s.room, s.container, s.entryApart, s.vram)
 	if s.paging > 0 {
 		text += fmt.Sprintf(", paging with %d MiB for other programs", s.paging)
 	}
@@ -77,13 +77,13 @@ func (r dice) maybe(p float64, values ...any) any {
 func drawDay(seed int, gpu bool) (setup, []step) {
 	r := dice{rand.New(rand.NewPCG(uint64(seed), 0))}
 	s := setup{
-		settings: r.settings(), maxWindow: oneOf(r, 12288, 16384, 16384, 16384, 32768, 32768, 65536),
+		settings: r.settings(), room: oneOf(r, 8192, 12288, 16384, 16384, 32768, 32768, 65536),
 		seed: seed, container: r.chance(0.25), entryApart: r.chance(0.3),
 	}
 	models := chatModels
 	if gpu {
 		models = slices.DeleteFunc(slices.Clone(models), func(name string) bool { return shapesOf[name] == nil })
-		s.vram, s.maxWindow = oneOf(r, 8192, 12288, 16384, 20480, 24576), 65536
+		s.vram, s.room = oneOf(r, 8192, 12288, 16384, 20480, 24576), 32768
 		s.shapes = r.shapes(models, s.vram)
 		s.paging = oneOf(r, 0, 0, 0, 1024, 2048, 3584)
 	}
@@ -139,12 +139,12 @@ type writer struct {
 func (w writer) action(number int) action {
 	model := oneOf(w.dice, w.models...)
 	switch n := w.IntN(100); {
-	case n < 52:
+	case n < 48:
 		return w.turn(number, oneOf(w.dice, w.clients...))
-	case n < 56:
+	case n < 52:
 		return regenerate{oneOf(w.dice, w.clients...)}
 	case n < 65:
-		return w.turn(number, w.client("a side request", oneOf(w.dice, append(chatRoutes, generateRoute, completionsRoute)...)))
+		return w.turn(number, w.client("a side request", oneOf(w.dice, append(allRoutes, generateRoute, completionsRoute)...)))
 	case n < 69:
 		return w.embed(number)
 	case n < 74:
@@ -154,7 +154,7 @@ func (w writer) action(number int) action {
 	case n < 83:
 		return load{model: model, keepAlive: "1s", directly: w.chance(0.5)}
 	case n < 86:
-		return w.pause()
+		return pause(time.Duration(w.between(1, 6)) * time.Second)
 	case n < 92:
 		// It is created, changed or updated, depending on what it was.
 		return create{from: oneOf(w.dice, w.models[:2]...), system: oneOf(w.dice, 10, 300, 5000), numCtx: w.maybe(0.3, 2048, 8192), directly: w.chance(0.5)}
@@ -168,21 +168,15 @@ func (w writer) action(number int) action {
 	return restartNode{}
 }
 
-func (w writer) pause() pause {
-	if w.setup.vram > 0 { // after a minute, a model is no longer busy
-		return pause(65 * time.Second)
-	}
-	return pause(time.Duration(w.between(1, 6)) * time.Second)
-}
-
 func (w writer) client(name, route string) *client {
 	c := &client{
 		name: name, route: route, model: oneOf(w.dice, w.models...),
-		system: w.chance(0.6), tools: w.chance(0.5), thinks: w.chance(0.4), stream: w.maybe(0.9, true, true, false),
-		limit: w.maybe(0.4, 3, 100, 4096, 32000), temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
+		system: w.chance(0.6), tool: w.maybe(0.5, schema, fullSchema), thinks: w.chance(0.4), stream: w.maybe(0.9, true, false),
+		limit: w.maybe(0.5, 3, 100, 4096, 32000), limitsCompletion: w.chance(0.5),
+		temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
 	}
 	if route == chatRoute || route == generateRoute {
-		c.numCtx, c.truncate, c.format = w.maybe(0.15, 2048, 8192, 16384), w.maybe(0.1, true, false), w.maybe(0.1, "json")
+		c.numCtx, c.truncate, c.format = w.maybe(0.3, 2048, 8192, 16384), w.maybe(0.1, true, false), w.maybe(0.1, "json")
 	}
 	if route == responsesRoute {
 		c.truncation = w.maybe(0.3, "auto", "disabled")
@@ -196,7 +190,7 @@ func (w writer) client(name, route string) *client {
 func (w writer) turn(number int, c *client) turn {
 	t := turn{client: c, number: number, tokens: w.tokens(), style: oneOf(w.dice, styles...), kind: question}
 	switch {
-	case c.tools && w.chance(0.7):
+	case c.tool != nil && w.chance(0.7):
 		t.kind = oneOf(w.dice, toolCall, toolResult)
 	case sees(c.model) && w.chance(0.3):
 		t.kind, t.tokens = oneOf(w.dice, thumbnails, photo), 20
@@ -211,7 +205,7 @@ func (w writer) turn(number int, c *client) turn {
 
 // tokens draws the length of what a turn adds: mostly a little, and sometimes more than any window holds.
 func (w writer) tokens() int {
-	most := w.setup.maxWindow
+	most := w.setup.room
 	return oneOf(w.dice, 10, 10, 200, w.between(500, 2000), w.between(500, 2000), w.between(2000, 5000), w.between(2000, 5000),
 		w.between(most/4, most/2), w.between(most/4, most/2), w.between(most*3/4, most*5/4))
 }

@@ -48,11 +48,7 @@ func (o ownerAsks) String() string {
 }
 
 func (o ownerAsks) play(d *day) {
-	prompt := "Hello"
-	if d.settings.get("OLLAMA_KEEP_ALIVE") == "0" { // otherwise the model would come and go faster than any real one
-		prompt += " SLOWLY"
-	}
-	body := given(object{"model": o.model, "prompt": prompt, "keep_alive": o.keepAlive, "options": given(object{"num_ctx": o.numCtx})})
+	body := given(object{"model": o.model, "prompt": "Hello", "keep_alive": o.keepAlive, "options": given(object{"num_ctx": o.numCtx})})
 	d.ask(request{method: http.MethodPost, route: generateRoute, model: o.model, body: encode(body), directly: true})
 }
 
@@ -68,7 +64,7 @@ func (l load) String() string {
 }
 
 func (l load) request() request {
-	r := request{method: http.MethodPost, route: generateRoute, model: l.model, directly: l.directly}
+	r := request{method: http.MethodPost, route: generateRoute, model: l.model, keepAlive: l.keepAlive, directly: l.directly}
 	if l.model == embedder {
 		r.route = "/api/embed"
 	}
@@ -106,11 +102,8 @@ func (c create) play(d *day) {
 		"system":     strings.Repeat(" Be kind", c.system/2),
 		"parameters": given(object{"top_k": c.system, "num_ctx": c.numCtx}),
 	}
-	d.checkStatus(d.send(request{method: http.MethodPost, route: "/api/create", body: encode(body), directly: c.directly, toOwnNode: true}))
+	d.change(request{method: http.MethodPost, route: "/api/create", body: encode(body), directly: c.directly, toOwnNode: true})
 	d.base = c.from
-	delete(d.readWhole, derived)
-	delete(d.examined, derived)
-	delete(d.advertised, derived)
 	d.weights[d.digestOf(derived)] = c.from
 	d.awaitNews(d.setup.container)
 }
@@ -120,7 +113,6 @@ func (d *day) awaitNews(lags bool) {
 	if lags || d.setup.entryApart {
 		d.checkModelList()
 	}
-	d.awaitManifests()
 }
 
 // remove deletes the derived model.
@@ -138,9 +130,9 @@ func (r remove) play(d *day) {
 		d.awaitLoaded()
 	}
 	body := encode(object{"model": derived})
-	d.checkStatus(d.send(request{method: http.MethodDelete, route: "/api/delete", body: body, directly: r.directly, toOwnNode: true}))
+	d.change(request{method: http.MethodDelete, route: "/api/delete", body: body, directly: r.directly, toOwnNode: true})
 	d.awaitNews(d.setup.container)
-	d.loaded, d.loadedAlone = d.checkLoaded(request{}, false)
+	d.checkLoaded(request{}, false)
 }
 
 // restartOllama is so quick that the node need not see Ollama down.
@@ -153,9 +145,7 @@ func (r restartOllama) play(d *day) {
 		o.stop(syscall.SIGKILL)
 		o.serve(r.settings)
 	}
-	d.settings, d.loaded, d.loadedAlone, d.advertised = r.settings, nil, nil, nil
-	clear(d.examined)
-	clear(d.readWhole)
+	d.settings, d.loaded, d.loadedAlone = r.settings, nil, nil
 	d.awaitEntry()
 }
 
@@ -176,7 +166,6 @@ func (r reboot) play(d *day) {
 	d.node.stop(syscall.SIGTERM)
 	d.behind.stop(syscall.SIGKILL)
 	d.startNodeBeforeOllama()
-	clear(d.setbacks)
 	r.restartOllama.play(d)
 }
 
@@ -191,17 +180,8 @@ type restartNode struct{}
 func (restartNode) String() string { return "the node restarts" }
 
 func (restartNode) play(d *day) {
-	// A new node cannot tell the weights of a runner whose model was changed or removed since its load, and may load them again.
-	for weights, r := range d.loaded {
-		if d.excused(avoidsStaleRunner, r.name == derived && r.digest != d.digestOf(derived)) {
-			d.ask(load{model: weights, keepAlive: 0}.request())
-		}
-	}
 	d.node.stop(syscall.SIGTERM)
 	d.node.serve()
-	d.inherited = d.loaded
-	clear(d.setbacks)
 	d.awaitEntry()
-	clear(d.examined)
 	d.checkAfter(request{}, outcome{}, outcome{})
 }

@@ -5,6 +5,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"maps"
+	"net/http"
+	"slices"
 	"strings"
 )
 
@@ -17,7 +19,10 @@ const (
 	responsesRoute       = "/v1/responses"
 )
 
-var chatRoutes = []string{chatRoute, chatCompletionsRoute, messagesRoute, responsesRoute}
+var (
+	chatRoutes = []string{chatRoute, chatCompletionsRoute, messagesRoute, responsesRoute}
+	allRoutes  = slices.Clip(append(chatRoutes, generateRoute, completionsRoute))
+)
 
 type object = map[string]any
 
@@ -48,12 +53,13 @@ func encode(value any) string {
 
 // client is a program with one conversation. A nil field is not sent.
 type client struct {
-	name, route, model    string
-	system, tools, thinks bool
+	name, route, model string
+	system, thinks     bool
+	limitsCompletion   bool // it sends its limit as max_completion_tokens, on the route that has that field
 
 	stream, limit, temperature, seed, stop any
 	numCtx, truncate, format, keepAlive    any
-	truncation                             any
+	truncation, tool                       any // tool is the schema of the only one
 	numGPU, think, context                 any
 }
 
@@ -61,15 +67,19 @@ func (c *client) String() string {
 	unusual := given(object{
 		"num_ctx": c.numCtx, "truncate": c.truncate, "truncation": c.truncation, "keep_alive": c.keepAlive, "limit": c.limit, "stream": c.stream,
 		"num_gpu": c.numGPU, "think": c.think, "context": c.context, "format": when(c.format != nil, true),
+		"tools": when(c.tool != nil, true), "max_completion_tokens": when(c.limitsCompletion && c.route == chatCompletionsRoute, c.limit),
 	})
 	return fmt.Sprintf("%s (%s, %s, %s)", c.name, c.model, c.route, encode(unusual))
 }
 
 const systemPrompt = "You are QXzzzzz."
 
-var schema = object{"type": "object", "required": []string{"path"}, "properties": object{
-	"path": object{"type": "string", "description": "A <file>"}, "text": object{"type": "string"},
-}}
+func (c *client) request(history ...message) request {
+	return request{
+		method: http.MethodPost, route: c.route, model: c.model, body: c.body(history),
+		imageRoom: imageRoom(history), numCtx: c.numCtx, keepAlive: c.keepAlive,
+	}
+}
 
 // body returns the request for a conversation.
 func (c *client) body(history []message) string {
@@ -89,7 +99,7 @@ func (c *client) body(history []message) string {
 		texts = append(texts, m.text)
 	}
 	system, prompt := when(c.system, systemPrompt), strings.Join(texts, "\n")
-	functions := when(c.tools, []object{{"type": "function", "function": object{"name": "write", "parameters": schema}}})
+	functions := when(c.tool != nil, []object{{"type": "function", "function": object{"name": "write", "parameters": c.tool}}})
 
 	body := object{"model": c.model, "stream": c.stream, "keep_alive": c.keepAlive, "truncate": c.truncate, "format": c.format}
 	options := given(object{"temperature": c.temperature, "seed": c.seed, "stop": c.stop, "num_predict": c.limit, "num_ctx": c.numCtx})
@@ -98,18 +108,19 @@ func (c *client) body(history []message) string {
 		chatRoute:     {"messages": messages, "tools": functions, "options": options, "think": c.think},
 		generateRoute: {"prompt": prompt, "system": system, "options": options, "think": c.think, "context": c.context},
 		chatCompletionsRoute: {
-			"messages": messages, "tools": functions, "max_tokens": c.limit, "temperature": c.temperature, "seed": c.seed, "stop": c.stop,
+			"messages": messages, "tools": functions, "temperature": c.temperature, "seed": c.seed, "stop": c.stop,
+			"max_tokens": when(!c.limitsCompletion, c.limit), "max_completion_tokens": when(c.limitsCompletion, c.limit),
 			"stream_options": when(c.stream == true && c.system, object{"include_usage": true}),
 		},
 		completionsRoute: {"prompt": prompt, "max_tokens": c.limit, "temperature": c.temperature, "seed": c.seed, "stop": c.stop},
 		messagesRoute: {
 			"messages": messages, "system": system, "max_tokens": c.limit, "temperature": c.temperature, "stop_sequences": c.stop,
-			"tools":    when(c.tools, []object{{"name": "write", "input_schema": schema}}),
+			"tools":    when(c.tool != nil, []object{{"name": "write", "input_schema": c.tool}}),
 			"thinking": when(c.thinks, object{"type": "enabled", "budget_tokens": 1024}),
 		},
 		responsesRoute: {
 			"input": messages, "instructions": system, "max_output_tokens": c.limit, "truncation": c.truncation, "temperature": c.temperature,
-			"tools": when(c.tools, []object{{"type": "function", "name": "write", "parameters": schema}}),
+			"tools": when(c.tool != nil, []object{{"type": "function", "name": "write", "parameters": c.tool}}),
 		},
 	}[c.route])
 	if c.route == messagesRoute && c.limit == nil {

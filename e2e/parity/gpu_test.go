@@ -15,8 +15,8 @@ import (
 	"github.com/tidwall/gjson"
 )
 
-// A day on a GPU uses the simulation in e2e/field/gpu. The scripted runner has the real llama-server load each model, so the sizes
-// and the partial offloads are llama.cpp's own.
+// A day on a GPU uses the simulation in e2e/field/gpu. The scripted runner has the real llama-server load each model, so the sizes,
+// the fitted windows and the partial offloads are llama.cpp's own.
 
 func installGPU(t *testing.T) {
 	run(t, "cc", "-shared", "-fPIC", "-O1", "-Wl,-z,lazy", "-o", filepath.Join(programs, "gpu.so"), "../field/gpu/gpu.c")
@@ -109,31 +109,4 @@ func (n *node) showGPUOf(o *ollama) {
 	n.env = []string{"GPU_FOLDER=" + o.folder, "PATH=" + filepath.Join(programs, "tools") + ":" + os.Getenv("PATH")}
 	const script = `mount --bind sys /sys; mount --bind meminfo /proc/meminfo; exec "$0" "$@"`
 	n.command = append([]string{"unshare", "-m", "sh", "-ec", script}, n.command...)
-}
-
-// loadsForGPU is loadsForWindows on a GPU, where a window may spill, and may evict other models.
-func (d *day) loadsForGPU(r request, alone outcome) (needed int, more []allowance) {
-	weights := d.weightsOf(r.model)
-	window, windowAlone := d.loaded[weights].window, d.loadedAlone[weights].window
-	if window != windowAlone { // it goes back to a smaller window, or was evicted
-		more = append(more, allowance{loadsToReturnToGPU, 1})
-	}
-	for other, loaded := range d.loaded {
-		if other != weights && d.isOwnersPin(loaded) { // it may be evicted, and is then loaded again
-			more = append(more, allowance{loadsToReturnToGPU, 1})
-		}
-	}
-	if len(alone.loads) > 0 {
-		windowAlone = alone.loads[0].Window
-	}
-	const mostTries = 5
-	furtherTries := allowance{loadsToFitGPU, mostTries - 1}
-	switch {
-	case r.directly || 2*max(len(r.body), alone.counted) <= windowAlone:
-		return 0, more
-	case !alone.saysTooLong() && alone.counted+r.imageRoom < windowAlone:
-		return 0, append(more, allowance{loadForHeadroom, 1}, furtherTries)
-	default:
-		return 1, append(more, furtherTries)
-	}
 }

@@ -32,7 +32,6 @@ type visitor struct {
 	tokens   int
 	style    style
 	picture  bool
-	echoes   bool // it sends the advertised length as its num_ctx
 	isJob    bool // it has a low priority
 	directly bool
 	leaves   bool // its client gives up before the next request is sent
@@ -52,13 +51,10 @@ func (o overlap) String() string {
 
 func (v visitor) String() string {
 	traits := given(object{
-		"picture": when(v.picture, true), "echoes": when(v.echoes, true), "low": when(v.isJob, true), "leaves": when(v.leaves, true),
+		"picture": when(v.picture, true), "low": when(v.isJob, true), "leaves": when(v.leaves, true),
 	})
 	return fmt.Sprintf("%s %s with %d tokens of %s %s", v.client, way(v.directly), v.tokens, v.style.name, encode(traits))
 }
-
-// mayOutgrow reports whether the node may need a larger window for the prompt.
-func (v visitor) mayOutgrow() bool { return v.tokens > 1000 && v.model != embedder }
 
 func (w writer) overlap(number int) overlap {
 	model := oneOf(w.dice, w.models[:2]...)
@@ -91,7 +87,7 @@ func (w writer) overlap(number int) overlap {
 	return o
 }
 
-// latecomer draws a request that arrives while one for a model is held. The first one often needs a larger window.
+// latecomer draws a request that arrives while one for a model is held. The first one often has a long prompt.
 func (w writer) latecomer(index int, model string, numGPU any) visitor {
 	name := fmt.Sprint("request ", index+1)
 	var v visitor
@@ -114,7 +110,7 @@ func (w writer) latecomer(index int, model string, numGPU any) visitor {
 	if v.takesKeepAlive() {
 		v.keepAlive = w.maybe(0.4, -1, -1, "1h", "10m")
 	}
-	v.directly = !v.isJob && !v.mayOutgrow() && w.chance(0.2)
+	v.directly = !v.isJob && w.chance(0.2)
 	v.leaves = w.chance(0.2)
 	return v
 }
@@ -131,7 +127,7 @@ func (w writer) visitor(name, model string, numGPU any) visitor {
 		route = oneOf(w.dice, chatRoute, generateRoute)
 	}
 	v := visitor{
-		client: &client{name: name, route: route, model: model, system: true, stream: w.chance(0.7), numGPU: numGPU},
+		client: &client{name: name, route: route, model: model, system: true, stream: w.chance(0.5), numGPU: numGPU},
 		tokens: 20, style: prose, picture: sees(model) && route != generateRoute && w.chance(0.2),
 	}
 	if route != chatRoute && route != generateRoute {
@@ -139,7 +135,6 @@ func (w writer) visitor(name, model string, numGPU any) visitor {
 	}
 
 	v.numCtx = w.maybe(0.25, 2048, 8192)
-	v.echoes = w.chance(0.08)
 	v.think = w.maybe(0.3, false)
 	v.format = w.maybe(0.25, schema)
 	if route == generateRoute {
@@ -148,11 +143,10 @@ func (w writer) visitor(name, model string, numGPU any) visitor {
 	return v
 }
 
-// lengthen gives a request a prompt that most default windows cannot hold.
+// lengthen gives a request a prompt that small windows cannot hold.
 func (w writer) lengthen(v visitor) visitor {
 	v.tokens = w.between(5000, 11000)
 	v.style = oneOf(w.dice, styles...)
-	v.echoes = false
 	v.picture = false // Ollama alone would keep the picture, and drop the whole text with its tags
 	if w.chance(0.8) {
 		v.numCtx = nil
@@ -175,10 +169,9 @@ func (v visitor) takesKeepAlive() bool {
 // request writes the visitor's request. word goes at the end of its prompt, where no truncation drops it.
 func (v visitor) request(p *pen, word string) request {
 	text := p.text(v.style, v.tokens)
-	r := request{method: http.MethodPost, route: v.route, model: v.model, directly: v.directly}
 	if v.model == embedder {
-		r.body = encode(given(object{"model": embedder, "input": text, "keep_alive": v.keepAlive}))
-		return r
+		body := encode(given(object{"model": embedder, "input": text, "keep_alive": v.keepAlive}))
+		return request{method: http.MethodPost, route: v.route, model: embedder, body: body}
 	}
 
 	if v.isJob { // the scripted runner can continue only such a response
@@ -188,7 +181,7 @@ func (v visitor) request(p *pen, word string) request {
 	if v.picture {
 		history[0].images = []string{picture(100)}
 	}
-	r.body = v.body(history)
-	r.imageRoom = imageRoom(history)
+	r := v.client.request(history...)
+	r.directly = v.directly
 	return r
 }

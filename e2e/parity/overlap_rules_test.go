@@ -23,8 +23,7 @@ func (m *overlapRun) checkWaiting() {
 			continue
 		}
 
-		p.mayWait = m.excused(waitsForLargerWindow, p.model == first.model && p.mayOutgrow()) ||
-			m.excused(heldOnlyByNode, first.alone.hasEnded())
+		p.mayWait = m.excused(heldOnlyByNode, first.alone.hasEnded() && first.alone.saysTooLong())
 		if !p.mayWait && !within(patience, p.ours.hasEnded) {
 			m.broke(waitsNewly, "%s has ended with Ollama alone. The node lists %s", p.name, m.listed(p.id))
 		}
@@ -49,7 +48,7 @@ func (m *overlapRun) checkEnd() {
 	m.checkIdling()
 	m.checkLeaks()
 	m.checkKeepAlives()
-	m.checkLoads()
+	m.checkAllLoads()
 }
 
 // checkPair checks rules 1 to 3 for one request.
@@ -65,17 +64,12 @@ func (m *overlapRun) checkPair(p *pair) {
 	ours.add(own(m.log))
 	ours.wasPaused = m.listed(p.id).Get("pauses").Int() > 0
 	m.skew = max(m.skew, alone.ended.Sub(ours.ended).Abs())
-	m.usedAt[p.model] = time.Now()
 	if *verbose {
 		m.t.Logf("%s\nalone: %s: %.200s\nnode:  %s", p.name, &alone, alone.text, &ours)
 	}
 
-	// A node stops growing a window that direct requests keep shrinking. As in checkAfter, that includes the load of an evicted model.
-	if window := ours.read().Window; p.directly && window > 0 && window != m.wasLoaded[p.model].window {
-		m.setbacks[p.model]++
-	}
-
-	m.checkStatus(alone, ours)
+	p.mayBeRescued = p.sent.mayBeRescued(alone)
+	m.checkStatus(p.sent, alone, ours)
 	switch {
 	case ours.status != http.StatusOK:
 	case ours.wasPaused, p.directly, p.model == embedder:
@@ -229,48 +223,33 @@ func (o *ollama) gpuLayersOf(model string) string {
 	return "unknown"
 }
 
-// checkLoads checks rule 6: there are no more loads than in the worst order with Ollama alone, apart from those for larger windows.
-func (m *overlapRun) checkLoads() {
-	keepsNone := m.settings.get("OLLAMA_KEEP_ALIVE") == "0"
-	allowed := 0
-	var allowances []allowance
+// checkAllLoads checks rule 6: there are no more loads than with Ollama alone, or than in its worst order of these requests.
+func (m *overlapRun) checkAllLoads() {
+	var alone, ours outcome
+	alone.add(m.logOfAlone)
+	ours.add(m.log)
+
+	worst := 0
 	for _, requests := range m.requestsFor() {
-		if m.sharesRunner(requests) && !keepsNone {
-			allowed++
+		if m.sharesRunner(requests) && m.settings.get("OLLAMA_KEEP_ALIVE") != "0" {
+			worst++
 		} else {
-			allowed += len(requests)
-		}
-		for _, p := range requests {
-			if p.mayOutgrow() {
-				allowed++
-			}
-			allowances = append(allowances, m.loadsBeyondOwn(p)...)
+			worst += len(requests)
 		}
 	}
-	var ours outcome
-	ours.add(m.log)
-	if surplus := m.excuseLoads(len(ours.loads)-allowed, allowances...); surplus > 0 {
+	worst *= m.startsPerLoad()
+
+	var allowances []allowance
+	for _, p := range m.pairs {
+		wasPaused := m.listed(p.id).Get("pauses").Int() > 0
+		allowances = append(allowances, allowance{loadsToResume, m.loadsForPause(outcome{wasPaused: wasPaused})})
+		if p.mayBeRescued {
+			allowances = append(allowances, allowance{loadsToRescue, m.loadsForRescue()})
+		}
+	}
+	if surplus := m.excuseLoads(len(ours.loads)-max(worst, len(alone.loads)), allowances...); surplus > 0 {
 		m.broke(moreLoads, "%v, of which %d are allowed", windowsOf(ours.loads), len(ours.loads)-surplus)
 	}
-}
-
-// loadsBeyondOwn returns the loads that a request may cost beyond one as with Ollama alone, and one for a larger window.
-func (m *overlapRun) loadsBeyondOwn(p *pair) (more []allowance) {
-	const (
-		byDefaultAndEstimate = 2
-		ofPinnedNeighbors    = 2
-	)
-	if p.mayOutgrow() {
-		more = append(more, allowance{loadAfterEstimate, byDefaultAndEstimate})
-	}
-	if m.setup.vram > 0 {
-		more = append(more, allowance{loadsToReturnToGPU, ofPinnedNeighbors})
-	}
-	if p.directly && m.mayEvict() {
-		more = append(more, allowance{loadAfterDirectEviction, 1})
-	}
-	wasPaused := m.listed(p.id).Get("pauses").Int() > 0
-	return append(more, allowance{loadsToResume, m.loadsForPause(outcome{wasPaused: wasPaused})})
 }
 
 // checkNextLoad checks the second half of rule 8.

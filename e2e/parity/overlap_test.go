@@ -3,7 +3,6 @@ package parity
 import (
 	"context"
 	"fmt"
-	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -46,10 +45,11 @@ func (f *flight) hasEnded() bool {
 // pair is a visitor's request on both machines.
 type pair struct {
 	visitor
-	sent        request
-	id          string
-	alone, ours *flight
-	mayWait     bool // an exemption has excused that, and is not counted again
+	sent         request
+	id           string
+	alone, ours  *flight
+	mayWait      bool // an exemption has excused that, and is not counted again
+	mayBeRescued bool // known once the request has ended
 }
 
 // overlapRun is an overlap while it is played.
@@ -88,13 +88,6 @@ func (o overlap) play(d *day) {
 		m.checkEnd()
 	}
 
-	// canLoad may evict a grown model, which to the node is like `ollama stop`.
-	for model := range m.requestsFor() {
-		if m.windowOn(m.behind.process, model) > m.windowOn(m.alone.process, model) {
-			d.grownUntil[model] = time.Now()
-		}
-	}
-
 	if d.excused(ollamaAloneHangs, !aloneEnds || !d.alone.canLoad()) {
 		d.t.Logf("Ollama alone hangs: %s", o)
 		m.cancelAll()
@@ -119,7 +112,7 @@ func (m *overlapRun) prepare() {
 		p := m.send(*m.before, "")
 		<-p.alone.done
 		<-p.ours.done
-		m.checkStatus(p.alone.outcome, p.ours.outcome)
+		m.checkStatus(p.sent, p.alone.outcome, p.ours.outcome)
 		m.pairs = nil
 		m.reloadedAloneBefore = window > 0 && window != m.windowOn(m.alone.process, m.before.model)
 	}
@@ -140,13 +133,7 @@ func (m *overlapRun) readLogs() {
 
 // send sends a visitor's request to both machines.
 func (m *overlapRun) send(v visitor, word string) *pair {
-	c := *v.client
-	v.client = &c
-	if v.echoes {
-		c.numCtx = m.advertisedNow()[v.model]
-	}
-
-	// A direct request reloads a model that the node has grown, which the manual lists as a difference.
+	// A direct request reloads a model whose window is shared, which the manual lists as a difference.
 	url := m.entry.url
 	v.directly = v.directly && !m.excused(avoidsDirectReload, m.mayDiffer(v.model))
 	if v.directly {
@@ -164,13 +151,12 @@ func (m *overlapRun) send(v visitor, word string) *pair {
 	return p
 }
 
-// mayDiffer reports whether a model has another window on the node's machine, or may be getting one.
+// mayDiffer reports whether a model has another window on the node's machine.
 func (m *overlapRun) mayDiffer(model string) bool {
-	isGrowing := len(m.pairs) > 0 && m.pairs[0].model == model && m.pairs[0].mayOutgrow()
 	if m.holdIn == inLoad && len(m.pairs) > 0 { // Ollama lists nothing during a load
-		return isGrowing
+		return false
 	}
-	return isGrowing || m.windowOn(m.behind.process, model) != m.windowOn(m.alone.process, model)
+	return m.windowOn(m.behind.process, model) > m.windowOn(m.alone.process, model)
 }
 
 // windowOn returns the window with which a program lists a model as loaded, or 0.
@@ -270,30 +256,4 @@ func (m *overlapRun) cancelAll() {
 		p.alone.cancel()
 		p.ours.cancel()
 	}
-}
-
-// unloadAll unloads all models, so that the rules for single requests find both machines in the same state.
-func (m *overlapRun) unloadAll() {
-	// A pinned model that is about to be restored is not listed.
-	for _, model := range slices.AppendSeq(slices.Collect(maps.Keys(m.wasLoaded)), maps.Keys(m.requestsFor())) {
-		call(http.MethodPost, m.node.url+generateRoute, encode(object{"model": model, "keep_alive": 0}))
-	}
-
-	for url, o := range map[string]*ollama{m.alone.url: m.alone, m.node.url: m.behind} {
-		isEmpty := within(patience, func() bool {
-			loaded := m.runners(o.process)
-			for weights := range loaded {
-				call(http.MethodPost, url+generateRoute, encode(object{"model": weights, "keep_alive": 0}))
-			}
-			return len(loaded) == 0
-		})
-		if !isEmpty {
-			m.t.Fatalf("%s does not unload its models", o.url)
-		}
-	}
-	m.awaitLoaded()
-	m.readLogs()
-	m.loaded = nil
-	m.loadedAlone = nil
-	clear(m.sparedLoad)
 }

@@ -165,7 +165,7 @@ func (o *ollama) serve(s settings) {
 	}
 	env := []string{"OLLAMA_HOST=" + o.address(), "OLLAMA_MODELS=" + models, "SCRIPTED_LOG=" + o.records.Name()}
 	env = append(env, "GOGC=400") // the two Ollamas and their runners take most of the test's CPU time
-	env = append(env, "SCRIPTED_HOLD="+o.holdFile(), "SCRIPTED_GATE="+o.gateFile())
+	env = append(env, "SCRIPTED_HOLD="+o.holdFile(), "SCRIPTED_GATE="+o.gateFile(), fmt.Sprint("SCRIPTED_ROOM=", o.setup.room))
 	o.start("/api/version", slices.Concat(env, s, o.gpuSettings()), filepath.Join(programs, "bin", "ollama"), "serve")
 }
 
@@ -181,6 +181,7 @@ type record struct {
 	GPULayers            string
 	At                   time.Time
 	Window, Tokens       int
+	IsFitted             bool
 	Sampling             object
 }
 
@@ -216,10 +217,9 @@ type node struct {
 // newNode returns a node that looks for no others, and asks no registry. Its engine may be nil.
 func newNode(t *testing.T, s setup, engine *ollama) *node {
 	n := &node{process: newProcess(t)}
-	writeFile(t, filepath.Join(n.folder, "config.yaml"), fmt.Sprintf(`
+	writeFile(t, filepath.Join(n.folder, "config.yaml"), `
 p2p: {mdns: false}
-models: {replicas: 1, check_rate: 0, mirror: "http://127.0.0.1:9"}
-context: {max: %d}`, s.maxWindow))
+models: {replicas: 1, check_rate: 0, mirror: "http://127.0.0.1:9"}`)
 	host, _, _ := strings.Cut(n.address(), ":")
 	tcp, quic := testenv.PeerAddrs(host + ":11502")
 	n.command = []string{

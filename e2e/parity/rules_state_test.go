@@ -6,8 +6,6 @@ import (
 	"net/http"
 	"slices"
 	"time"
-
-	"github.com/tidwall/gjson"
 )
 
 // patience is how long the node may take to show or restore a state.
@@ -48,155 +46,62 @@ func (d *day) runners(o *process) (loaded map[string]runner) {
 	return loaded
 }
 
-// checkAfter checks rules 5 and 6 after a request, or after a step without one.
+// checkAfter checks rules 4 to 6 after a request, or after a step without one.
 func (d *day) checkAfter(r request, alone, ours outcome) {
-	weights := d.weightsOf(r.model)
-	d.usedAt[weights] = time.Now()
-	if r.directly && len(ours.loads) > 0 {
-		d.setbacks[weights]++
+	d.runners(d.behind.process)
+	ours.add(d.behind.newRecords()) // the node may have loaded a model by itself
+
+	isRescue := r.mayBeRescued(alone) && len(ours.loads) > len(alone.loads)
+	d.checkLoads(r, alone, ours)
+	if isRescue {
+		d.checkRescued(r)
+	} else {
+		d.checkLoaded(r, len(alone.loads) > 0 && len(ours.loads) == 0)
 	}
-	loaded, loadedAlone := d.checkLoaded(r, len(alone.loads) > 0)
+
 	if r.directly {
 		d.awaitLoaded()
 	}
-	ours.add(d.behind.newRecords()) // the node may have loaded a model by itself
+	d.checkModelList()
 
-	needed, allowances := d.loadsForWindows(r, alone, ours)
-	allowances = append(allowances, allowance{loadsToResume, d.loadsForPause(ours)})
-	if d.sparedLoad[weights] {
+	// On a GPU, one model's window decides what is left for the others. So the machines can only be compared again from a common state.
+	if d.findings == nil && (isRescue || d.setup.vram > 0 && d.sharesWindow(d.weightsOf(r.model))) {
+		d.unloadAll()
+	}
+}
+
+// sharesWindow reports whether the node has kept a larger window where Ollama alone has loaded the model with a client's num_ctx.
+func (d *day) sharesWindow(weights string) bool {
+	alone, isLoaded := d.loadedAlone[weights]
+	return isLoaded && d.loaded[weights].window > alone.window
+}
+
+// checkLoads checks rule 6.
+func (d *day) checkLoads(r request, alone, ours outcome) {
+	allowances := []allowance{{loadsToResume, d.loadsForPause(ours)}}
+	if d.sharesWindow(d.weightsOf(r.model)) {
 		allowances = append(allowances, allowance{loadMadeLater, 1})
 	}
-	d.sparedLoad[weights] = len(ours.loads) == 0 && (d.sparedLoad[weights] || len(alone.loads) > 0)
+	if r.mayBeRescued(alone) {
+		allowances = append(allowances, allowance{loadsToRescue, d.loadsForRescue()})
+	}
 
-	surplus := d.excuseLoads(len(ours.loads)-len(alone.loads)-needed, allowances...)
-	if surplus > 0 && !d.excused(loadsToSeeDefault, surplus <= d.loadsForDefault(r)) {
+	if d.excuseLoads(len(ours.loads)-len(alone.loads), allowances...) > 0 {
 		d.broke(moreLoads, "alone %v after %v; through the node %v after %v", windowsOf(alone.loads), d.loadedAlone, windowsOf(ours.loads), d.loaded)
 	}
-	d.loaded, d.loadedAlone = loaded, loadedAlone
-	d.checkModelList()
 }
 
-// awaitLoaded waits until the node has seen what is loaded, which takes it up to a second. Until then it may load a model's last
-// window again, or restore its last keep-alive.
-func (d *day) awaitLoaded() {
-	var loaded, listed map[string]runner
-	same := func(a, b runner) bool { return a.window == b.window && d.sameExpiry(a, b) }
-	if !within(patience, func() bool {
-		loaded, listed = d.runners(d.behind.process), d.runners(d.node.process)
-		return maps.EqualFunc(loaded, listed, same)
-	}) {
-		d.broke(otherLoaded, "Ollama has %v; the node lists %v", loaded, listed)
-	}
+// loadsForRescue returns how many loads a rescue may cost.
+func (d *day) loadsForRescue() int {
+	const smallModels, besideThem, byItself = 2, 1, 1
+	return (smallModels + besideThem + byItself) * d.startsPerLoad()
 }
 
-// checkLoaded compares the loaded models and their keep-alive.
-func (d *day) checkLoaded(r request, reloadedAlone bool) (ours, alone map[string]runner) {
-	asked := d.weightsOf(r.model)
-	before, wasLoaded := d.loaded[asked]
-	wasGrown := before.window != d.loadedAlone[asked].window
-
-	// The manual lists that a direct request right after `ollama stop` looks like a reload.
-	if r.directly && wasGrown {
-		d.grownUntil[asked] = time.Now()
-	}
-	wasJustStopped := !wasLoaded && time.Since(d.grownUntil[asked]) < patience/2
-
-	if r.directly && (wasGrown || wasJustStopped) {
-		time.Sleep(2 * time.Second) // the node may restore the keep-alive
-	}
-	var repaired excuses
-	agree := within(patience, func() bool {
-		alone, ours = d.runners(d.alone.process), d.runners(d.behind.process)
-		// A reload for another num_ctx resets the keep-alive. The node avoids or undoes that, so the model keeps what it had.
-		otherNumCtx := reloadedAlone && d.loadedAlone[asked].window != alone[asked].window
-		_, stays := ours[asked]
-		spared := otherNumCtx && wasLoaded && stays && before.isPinned() == ours[asked].isPinned()
-		staysLonger := r.directly && ours[asked].expiresAt.After(alone[asked].expiresAt)
-		evicted := d.setup.vram > 0 && !wasLoaded && !reloadedAlone
-		isExcused := func() bool {
-			return repaired.excused(reloadSpared, spared) ||
-				repaired.excused(longerAfterDirectReload, staysLonger && wasGrown) ||
-				repaired.excused(directAfterStop, staysLonger && wasJustStopped) ||
-				repaired.excused(evictedFromGPU, evicted)
-		}
-		if !d.sameExpiry(alone[asked], ours[asked]) && isExcused() {
-			d.keepAsAlone(r.model, alone[asked])
-		}
-		return maps.EqualFunc(alone, ours, d.sameExpiry) || d.excused(evictedFromGPU, d.setup.vram > 0 && d.agreeOnGPU(alone, ours))
-	})
-	d.excuses = append(d.excuses, slices.Compact(repaired)...)
-	if !agree {
-		d.broke(otherLoaded, "alone %v; through the node %v", alone, ours)
-	}
-	return ours, alone
-}
-
-// keepAsAlone gives the node's model the keep-alive that it has on the other machine, so that the day can go on.
-func (d *day) keepAsAlone(model string, alone runner) {
-	var keepAlive any = time.Until(alone.expiresAt).Round(time.Minute).String()
-	switch {
-	case alone.name == "":
-		keepAlive = 0
-	case alone.isPinned():
-		keepAlive = -1
-	}
-	body := object{"model": model, "keep_alive": keepAlive, "options": object{"num_ctx": alone.window}}
-	call(http.MethodPost, d.node.url+generateRoute, encode(body))
-	time.Sleep(2 * time.Second) // it may apply only once the model has been idle for a moment
-	d.behind.newRecords()
-}
-
-// agreeOnGPU reports whether both machines have the same pins, and the same keep-alive for each model that both have loaded.
-func (d *day) agreeOnGPU(alone, ours map[string]runner) bool {
-	for weights, o := range ours {
-		if _, loaded := alone[weights]; !loaded && d.isOwnersPin(o) && !d.isOwnersPin(d.loaded[weights]) {
-			return false
-		}
-	}
-	for weights, a := range alone {
-		o, loaded := ours[weights]
-		if loaded && !d.sameExpiry(a, o) || !loaded && d.isOwnersPin(a) {
-			return false
-		}
-	}
-	return true
-}
-
-func (d *day) sameExpiry(a, b runner) bool {
-	return a.isPinned() && b.isPinned() || a.expiresAt.Sub(b.expiresAt).Abs() < patience+d.skew
-}
-
-// isOwnersPin reports whether somebody has asked to keep a model. A server-wide keep-alive pins nothing.
-func (d *day) isOwnersPin(r runner) bool {
-	return r.isPinned() && d.settings.get("OLLAMA_KEEP_ALIVE") != "-1"
-}
-
-// excusedByLimit reports whether a limit of the manual keeps a model's window from growing.
-func (d *day) excusedByLimit(model string) bool {
-	own := d.weightsOf(model)
-	for weights, r := range d.loaded {
-		inTheWay := d.isOwnersPin(r) || time.Since(d.usedAt[weights]) < time.Minute
-		if d.excused(neighborOnGPU, d.setup.vram > 0 && weights != own && inTheWay) {
-			return true
-		}
-	}
-	return d.excused(windowKeepsShrinking, d.setbacks[own] >= 3)
-}
-
-// loadsForDefault returns how many loads the node may need to see the model's default window. Otherwise Ollama's own load shows it.
-func (d *day) loadsForDefault(r request) int {
-	keepsNone := d.settings.get("OLLAMA_KEEP_ALIVE") == "0"
-	weights := d.weightsOf(r.model)
-	loaded, isLoaded := d.loaded[weights]
-	inherited := d.inherited[weights].window == loaded.window
-	loadedForAnother := isLoaded && (loaded.name != r.model || loaded.digest != d.digestOf(r.model) || inherited)
-	if r.directly || d.examined[r.model] || !(keepsNone || loadedForAnother) {
-		return 0
-	}
-	d.examined[r.model] = true
-	if loadedForAnother {
-		const thereAndBack = 3 // the way back may go by an estimate first
-		return thereAndBack
+// startsPerLoad returns how often Ollama may start a runner until it keeps one. On a GPU it tries four slots and then one, and both
+// again after it has evicted a model.
+func (d *day) startsPerLoad() int {
+	if d.setup.vram > 0 {
+		return 4
 	}
 	return 1
 }
@@ -213,81 +118,122 @@ func (d *day) loadsForPause(ours outcome) int {
 	return renderings + tokenCounts + continuation + renderingsForText
 }
 
-// loadsForWindows returns how many of a step's loads a larger window may have needed, and which further ones are excused.
-func (d *day) loadsForWindows(r request, alone, ours outcome) (needed int, more []allowance) {
-	weights := d.weightsOf(r.model)
-	window, windowAlone := d.loaded[weights].window, d.loadedAlone[weights].window
-	if d.setup.vram > 0 {
-		return d.loadsForGPU(r, alone)
+// awaitLoaded waits until the node has seen what is loaded, which takes it up to a second.
+func (d *day) awaitLoaded() {
+	var loaded, listed map[string]runner
+	same := func(a, b runner) bool { return a.window == b.window && d.sameExpiry(a, b) }
+	if !within(patience, func() bool {
+		loaded, listed = d.runners(d.behind.process), d.runners(d.node.process)
+		return maps.EqualFunc(loaded, listed, same)
+	}) {
+		d.broke(otherLoaded, "Ollama has %v; the node lists %v", loaded, listed)
 	}
-	if r.directly && window != windowAlone {
-		return 0, []allowance{{loadForDirectRequest, 1}}
-	}
-	if window > 0 && window < windowAlone {
-		more = append(more, allowance{loadMadeLater, 1})
-	}
-	if len(alone.loads) > 0 {
-		window, windowAlone = 0, alone.loads[0].Window
-	}
-	if r.imageRoom > 0 && max(alone.counted, ours.counted)+r.imageRoom >= max(window, windowAlone) {
-		more = append(more, allowance{loadForPhoto, 1})
-	}
-	exceeds := alone.saysTooLong() || max(alone.counted, ours.read().Tokens)+r.imageRoom >= windowAlone
-	if exceeds && (r.unloads || d.settings.get("OLLAMA_KEEP_ALIVE") == "0") {
-		const ownAndLargest = 2
-		return 1, append(more, allowance{loadsWithoutKeepAlive, ownAndLargest})
-	}
-	window, grown := max(window, windowAlone), 0
-	didFit := !exceeds || max(alone.counted, ours.counted)+r.imageRoom < window
-	for _, l := range ours.loads {
-		// The node may grow a window on an estimate, and leaves up to half of it for the response.
-		mayOutgrow := 2*(max(len(r.body), alone.counted, ours.read().Tokens)+r.imageRoom) > window
-		if l.Window > window && mayOutgrow {
-			window = l.Window
-			grown++
-		}
-	}
-	if grown > 1 {
-		more = append(more, allowance{loadAfterEstimate, 1})
-	}
-	if didFit {
-		return 0, append(more, allowance{loadForHeadroom, min(grown, 1)})
-	}
-	return min(grown, 1), more
 }
 
-// checkModelList compares the names and digests that clients see, and notes the advertised lengths.
-func (d *day) checkModelList() {
-	names := func(models []gjson.Result) (names []string) {
-		for _, m := range models {
-			names = append(names, m.Get("name").Str+" "+m.Get("digest").Str)
-		}
-		return slices.Sorted(slices.Values(names))
+// checkLoaded compares the loaded models, their windows and their keep-alives. sparedLoad says that only Ollama alone has loaded the
+// request's model in this step.
+func (d *day) checkLoaded(r request, sparedLoad bool) {
+	asked := d.weightsOf(r.model)
+	before := d.loaded[asked]
+	ours, alone := d.runners(d.behind.process), d.runners(d.alone.process)
+
+	// A reload resets the keep-alive, so a model that was spared one keeps what it had.
+	keptItsOwn := sparedLoad && r.keepAlive == nil && ours[asked].name != "" && before.isPinned() == ours[asked].isPinned()
+	if !d.sameExpiry(alone[asked], ours[asked]) && d.excused(reloadSpared, keptItsOwn) {
+		d.keepAsAlone(r.model, ours[asked].window, alone[asked])
 	}
-	want := names(d.alone.list("/api/tags"))
+
+	agree := func() bool {
+		ours, alone = d.runners(d.behind.process), d.runners(d.alone.process)
+		for weights, a := range alone {
+			mayBeLarger := d.sharesWindow(weights) || weights == asked && sparedLoad
+			if window := ours[weights].window; window < a.window || window > a.window && !mayBeLarger {
+				return false
+			}
+		}
+		return maps.EqualFunc(alone, ours, d.sameExpiry)
+	}
+	if !within(patience, agree) {
+		d.broke(otherLoaded, "alone %v; through the node %v", alone, ours)
+	}
+	d.loaded, d.loadedAlone = ours, alone
+}
+
+// keepAsAlone gives the node's model the keep-alive that it has on the other machine, so that the day can go on.
+func (d *day) keepAsAlone(model string, window int, alone runner) {
+	var keepAlive any = time.Until(alone.expiresAt).Round(time.Minute).String()
+	switch {
+	case alone.name == "":
+		keepAlive = 0
+	case alone.isPinned():
+		keepAlive = -1
+	}
+	body := object{"model": model, "keep_alive": keepAlive, "options": object{"num_ctx": window}}
+	call(http.MethodPost, d.node.url+generateRoute, encode(body))
+}
+
+// checkRescued checks that a rescue has taken only models that nobody has pinned, and has changed no keep-alive of the others.
+func (d *day) checkRescued(r request) {
+	var ours, alone map[string]runner
+	agree := func() bool {
+		ours, alone = d.runners(d.behind.process), d.runners(d.alone.process)
+		for weights, a := range alone {
+			o, isLoaded := ours[weights]
+			isAsked := weights == d.weightsOf(r.model)
+			if (isLoaded || isAsked) && !d.sameExpiry(a, o) || !isAsked && d.isOwnersPin(a) && o.window != a.window {
+				return false
+			}
+		}
+		return true
+	}
+	if !within(patience, agree) {
+		d.broke(otherLoaded, "after a rescue: alone %v; through the node %v", alone, ours)
+	}
+}
+
+func (d *day) sameExpiry(a, b runner) bool {
+	return a.isPinned() && b.isPinned() || a.expiresAt.Sub(b.expiresAt).Abs() < patience+d.skew
+}
+
+// isOwnersPin reports whether somebody has asked to keep a model. A server-wide keep-alive pins nothing.
+func (d *day) isOwnersPin(r runner) bool {
+	return r.isPinned() && d.settings.get("OLLAMA_KEEP_ALIVE") != "-1"
+}
+
+// unloadAll unloads all models, so that both machines are in the same state.
+func (d *day) unloadAll() {
+	for url, o := range map[string]*ollama{d.alone.url: d.alone, d.node.url: d.behind} {
+		isEmpty := within(patience, func() bool {
+			loaded := d.runners(o.process)
+			for weights := range loaded {
+				call(http.MethodPost, url+generateRoute, encode(object{"model": weights, "keep_alive": 0}))
+			}
+			return len(loaded) == 0
+		})
+		if !isEmpty {
+			d.t.Fatalf("%s does not unload its models", o.url)
+		}
+		o.newRecords()
+	}
+	d.awaitLoaded()
+	d.loaded, d.loadedAlone = nil, nil
+}
+
+// checkModelList compares the names, digests and context lengths that clients see.
+func (d *day) checkModelList() {
+	modelsOf := func(p *process) (models []string) {
+		for _, m := range p.list("/api/tags") {
+			models = append(models, m.Get("[name,digest,details.context_length]").Raw)
+		}
+		return slices.Sorted(slices.Values(models))
+	}
+
+	want := modelsOf(d.alone.process)
 	var got []string
-	if !within(patience, func() bool { got = names(d.entry.list("/api/tags")); return slices.Equal(got, want) }) {
+	if !within(patience, func() bool { got = modelsOf(d.entry.process); return slices.Equal(got, want) }) {
 		d.broke(otherList, "only alone %v; only through the node %v", without(want, got), without(got, want))
 	}
-	ollamaAgrees := func() bool { got = names(d.behind.list("/api/tags")); return slices.Equal(got, want) }
-	if !ollamaAgrees() && !d.excused(temporaryName, within(patience, ollamaAgrees)) {
+	if got = modelsOf(d.behind.process); !slices.Equal(got, want) {
 		d.broke(otherList, "the node's Ollama lacks %v, and has %v", without(want, got), without(got, want))
 	}
-	d.advertised = d.advertisedNow()
-	for name, tokens := range d.advertised {
-		hasRoom := d.setup.vram == 0 && name != embedder
-		if hasRoom && tokens < d.setup.maxWindow && !d.excusedByLimit(name) {
-			d.broke(offersLess, "%d tokens for %s, although memory is plentiful", tokens, name)
-		}
-	}
-}
-
-func (d *day) advertisedNow() map[string]int {
-	lengths := map[string]int{}
-	for _, m := range d.entry.list("/api/tags") {
-		if tokens := m.Get("details.context_length"); tokens.Exists() {
-			lengths[m.Get("name").Str] = int(tokens.Int())
-		}
-	}
-	return lengths
 }

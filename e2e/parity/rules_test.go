@@ -21,11 +21,9 @@ const (
 	otherPrompt              = "1 (prompt)"
 	readsLess                = "2 (reads less)"
 	truncatedSilently        = "3 (truncated silently)"
-	truncatedEarly           = "3 (truncated early)"
 	truncatedFalsely         = "3 (false header)"
 	truncatedThoughForbidden = "3 (truncated against the client's wish)"
-	offersLess               = "3 (advertises less)"
-	truncatedNow             = "4 (was read whole)"
+	otherWindow              = "4 (window)"
 	otherLoaded              = "5 (loaded models)"
 	otherList                = "5 (model list)"
 	moreLoads                = "6 (loads)"
@@ -40,36 +38,50 @@ const (
 
 const truncationHeader = "X-Ollamamax-Cut"
 
-// checkStatus allows one difference: a larger window may hold a prompt that Ollama alone cannot use.
-func (d *day) checkStatus(alone, ours outcome) {
-	if alone.status == ours.status || ours.status == http.StatusOK && alone.saysTooLong() {
+// checkStatus compares the status, and the body of an error. A rescue may serve a prompt that Ollama alone refuses.
+func (d *day) checkStatus(r request, alone, ours outcome) {
+	isSame := alone.status == ours.status && (alone.status == http.StatusOK || comparison{}.describe(alone) == comparison{}.describe(ours))
+	hasMoreRoom := r.mayBeRescued(alone) && ours.last.Window > alone.last.Window
+	if isSame || hasMoreRoom && (ours.status == http.StatusOK || alone.saysTooLong() && ours.saysTooLong()) {
 		return
 	}
 	if d.isRepeatable && max(alone.status, ours.status) >= http.StatusInternalServerError {
 		d.skipIfSpoiled()
 	}
-	d.broke(otherStatus, "alone %d %.200s; through the node %d %.300s", alone.status, alone.text, ours.status, ours.text)
+	d.broke(otherStatus, "alone %d %.300s; through the node %d %.300s", alone.status, alone.text, ours.status, ours.text)
 }
 
-// checkReading checks rules 1 to 4 for a conversation that the node has responded to.
-func (d *day) checkReading(c *client, r request, alone, ours outcome) {
-	sent := markers.FindAllString(r.body, -1)
-	read, readAlone := markers.FindAllString(ours.read().Text, -1), markers.FindAllString(alone.read().Text, -1)
-	whole, wholeAlone := len(without(sent, read)) == 0, len(without(sent, readAlone)) == 0
-	// A template may also lose the model's own messages, which have no markers.
-	wholeAlone = wholeAlone && alone.counted+r.imageRoom < alone.read().Window
+// checkWindow checks rule 4 for a request that overlaps with no other.
+func (d *day) checkWindow(r request, alone, ours outcome) {
+	window, windowAlone := ours.last.Window, alone.last.Window
+	if window == windowAlone || min(window, windowAlone) == 0 { // a request that is invalid reaches no runner
+		return
+	}
 
+	// A window that was shared stays for the requests without num_ctx that it suits.
+	mayShare := r.numCtx != nil && r.isReadWhole(alone) || r.numCtx == nil && d.sharesWindow(d.weightsOf(r.model))
+	isExcused := window > windowAlone &&
+		(d.excused(windowShared, mayShare && len(ours.loads) == 0) || d.excused(promptRescued, r.mayBeRescued(alone)))
+	if !isExcused {
+		d.broke(otherWindow, "alone: %s. Through the node: %s", &alone, &ours)
+	}
+}
+
+// checkReading checks rules 1 to 3 for a conversation that the node has responded to.
+func (d *day) checkReading(c *client, r request, alone, ours outcome) {
+	read, readAlone := ours.read(), alone.read()
+	mustBeSame := r.isReadWhole(alone) || r.numCtx != nil || read.Window == readAlone.Window
 	if alone.status == http.StatusOK {
-		d.checkSampling(alone.read(), ours.read())
+		d.checkSampling(readAlone, read)
 	}
-	if alone.status == http.StatusOK && decidesResponse(alone.read().Text) == decidesResponse(ours.read().Text) {
-		d.checkResponse(alone, ours, wholeAlone)
+	if alone.status == http.StatusOK && decidesResponse(readAlone.Text) == decidesResponse(read.Text) {
+		d.checkResponse(alone, ours, mustBeSame)
 	}
-	if wholeAlone && alone.read().Text != ours.read().Text {
-		d.broke(otherPrompt, "%s", contrast(alone.read().Text, ours.read().Text))
+	if mustBeSame && readAlone.Text != read.Text {
+		d.broke(otherPrompt, "%s", contrast(readAlone.Text, read.Text))
 	}
-	if lost := without(readAlone, read); len(lost) > 0 {
-		d.broke(readsLess, "it lacks %d of %d markers. Alone: %s. Through the node: %s", len(lost), len(readAlone), &alone, &ours)
+	if lost := without(markers.FindAllString(readAlone.Text, -1), markers.FindAllString(read.Text, -1)); len(lost) > 0 {
+		d.broke(readsLess, "it lacks %d markers. Alone: %s. Through the node: %s", len(lost), &alone, &ours)
 	}
 	if len(ours.prompts) > 1 {
 		d.broke(moreWork, "the model has read %d prompts; the first had %d tokens in a window of %d: %.200q. Then %s",
@@ -78,34 +90,14 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 
 	saysTruncated := ours.header.Get(truncationHeader) != ""
 	length := max(alone.counted, ours.counted) + r.imageRoom
-	switch {
-	case whole && saysTruncated && length < ours.read().Window:
+	switch whole := r.hasAllMarkers(ours); {
+	case whole && saysTruncated && length < read.Window:
 		d.broke(truncatedFalsely, "%s", &ours)
-	case whole && !d.choseWindow(c):
-		d.readWhole[c.model] = max(d.readWhole[c.model], ours.read().Tokens)
 	case whole:
 	case c.truncate == false:
 		d.broke(truncatedThoughForbidden, "%s", &ours)
 	case !saysTruncated:
 		d.broke(truncatedSilently, "of %d tokens: %s", length, &ours)
-	default:
-		d.checkTruncation(c, length, ours)
-	}
-}
-
-// checkTruncation checks that a truncated prompt was longer than what the node has read whole before, and than what it advertises.
-func (d *day) checkTruncation(c *client, length int, ours outcome) {
-	model := c.model
-	wasReadWhole := length < d.readWhole[model]
-	shouldFit := wasReadWhole || length < d.advertised[model]
-	if !shouldFit || d.excused(clientChoseWindow, d.choseWindow(c)) || d.excusedByLimit(model) {
-		return
-	}
-
-	if wasReadWhole {
-		d.broke(truncatedNow, "%d tokens were, but of %d tokens now: %s", d.readWhole[model], length, &ours)
-	} else {
-		d.broke(truncatedEarly, "%d tokens are advertised, but of %d tokens: %s", d.advertised[model], length, &ours)
 	}
 }
 
@@ -113,8 +105,6 @@ func (d *day) checkTruncation(c *client, length int, ours outcome) {
 func decidesResponse(prompt string) string {
 	return regexp.MustCompile(`CALL[A-Z]+`).FindString(prompt[max(len(prompt)-200, 0):])
 }
-
-func (d *day) choseWindow(c *client) bool { return c.numCtx != nil || c.truncate == true }
 
 // imageRoom returns the most that the pictures of a conversation take. Ollama counts 768 tokens for each, and a photo has more.
 func imageRoom(history []message) (tokens int) {
@@ -140,7 +130,9 @@ func without(all, some []string) []string {
 
 func (d *day) checkSampling(alone, ours record) {
 	d.excuseSampling(drawnSeed, alone.Sampling["seed"] == -1.0, alone, ours, "seed")
-	d.excuseSampling(limitGrowsWithWindow, alone.Sampling["n_predict"] == float64(10*alone.Window), alone, ours, "n_predict")
+	limit, _ := alone.Sampling["n_predict"].(float64)
+	isOllamasLimit := int(limit) >= alone.Window-alone.Tokens
+	d.excuseSampling(limitGrowsWithWindow, isOllamasLimit && ours.Window != alone.Window, alone, ours, "n_predict")
 	if diff := cmp.Diff(alone.Sampling, ours.Sampling); diff != "" {
 		d.broke(otherSampling, "(-alone +node)\n%s", diff)
 	}
