@@ -82,7 +82,7 @@ storage: {size: 1Ti, className: fast}
 nodeSelector: {gpu: "yes"}
 tolerations: [{key: gpu, operator: Exists}]
 models: [llama3.2, "hf.co/user/Model-GGUF:Q4_K_M"]
-config: {models: {replicas: all, disk_reserve_bytes: 5000000000}, context: {models: {"qwen3:8b": 1048576}}}
+config: {models: {replicas: all, disk_reserve_bytes: 5000000000}, gateway: {queue: {max: 1048576}}}
 stopGraceSeconds: 3600
 envFrom: [{secretRef: {name: webhook}}]
 serviceMonitor: {enabled: true, keySecret: viewer}`)

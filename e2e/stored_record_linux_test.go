@@ -209,7 +209,7 @@ func unprintedIn(t *testing.T, s *cluster.State) json.RawMessage {
 
 // addClusterSettings sets a number, entries of maps, a value for one node, and one that only a machine's owner may set.
 func (r *room) addClusterSettings() {
-	r.at("studio", "config set context.max 32768")
+	r.at("studio", "config set gateway.queue.max 500")
 	r.at("tower", "config set schedule.aliases.gpt-4o pinned,shared")
 	r.at("studio", "config set node.labels.rack top --node tower")
 	r.at("studio", "config set schedule.think.gpt-4o false")

@@ -26,15 +26,22 @@ const always = ", always"
 
 func (s surface) add(format string, args ...any) { s[fmt.Sprintf(format, args...)] = true }
 
-// withdrawn has the lines of surface.txt that are gone on purpose, each with the reason.
-var withdrawn = map[string]string{}
+// withdrawn matches the lines of surface.txt that are gone on purpose. CHANGELOG.md must name each as a step of the upgrade.
+var withdrawn = []*regexp.Regexp{
+	// These described the context windows that a node chose itself.
+	regexp.MustCompile(`\.loaded\[\]\.overgrown[ .]`),
+	regexp.MustCompile(`\.(models|candidates)\[\]\.max_context(_cause)? `),
+	regexp.MustCompile(`/fit 200 json \.nodes\[\]\.context `),
+	regexp.MustCompile(`/selftest 200 .*\.(checks|finished)\[\]\.context `),
+}
 
 func TestWhatThePreviousReleaseOfferedIsStillThere(t *testing.T) {
 	testenv.Tier(t, "releases")
 	t.Parallel()
 	today := surfaceOf(t)
 	for _, line := range recorded(t, filepath.Join(releases, previousRelease), "surface.txt") {
-		if !today[line] && withdrawn[line] == "" {
+		isWithdrawn := slices.ContainsFunc(withdrawn, func(r *regexp.Regexp) bool { return r.MatchString(line) })
+		if !today[line] && !isWithdrawn {
 			t.Errorf("programs rely on this, so bring it back: %s", line)
 		}
 	}

@@ -90,7 +90,7 @@ func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) 
 		first, pc, gone := c.Add(), c.Add(aloneWithModel), c.Add(aloneWithModel)
 		token, unreachable := newJoinToken(first), newJoinToken(gone)
 		gone.Stop()
-		command(t, pc, "config set context.max 32k", 0)
+		command(t, pc, "config set gateway.queue.max 32k", 0)
 		command(t, pc, "place m --replicas 1 --pin", 0)
 		command(t, pc, "drain b --force", 0)
 
@@ -100,7 +100,7 @@ func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) 
 			t.Fatalf("without a place for the backup: got %v and %q, want no join", joined, said)
 		}
 		tr.add("# a join without a place for the backup", said)
-		command(t, pc, "config get context.max", 0, "32")
+		command(t, pc, "config get gateway.queue.max", 0, "32")
 
 		// A script may have to repeat the join.
 		joinWithBackupIn(t, folder, pc, unreachable, "")
@@ -115,7 +115,7 @@ func TestWithoutATerminalAJoinSavesSettingsAndPlacementsInABackup(t *testing.T) 
 
 		c.AwaitSettled()
 		tr.run(pc, "restore "+files[0]+" --force", 0)
-		command(t, first, "config get context.max", 0, "32")
+		command(t, first, "config get gateway.queue.max", 0, "32")
 	})
 }
 
@@ -126,7 +126,7 @@ func TestAJoinDiscardsKeysAndSettingsOnlyAfterAYesAndOnlyIfItSucceeds(t *testing
 		command(t, first, "token revoke "+revoked, 0)
 		gone.Stop()
 		command(t, pc, "key create bob", 0)
-		command(t, pc, "config set context.max 32k", 0)
+		command(t, pc, "config set gateway.queue.max 32k", 0)
 
 		for name, tc := range map[string]struct{ token, answer string }{
 			"a no":                   {token, "n\n"},
@@ -137,7 +137,7 @@ func TestAJoinDiscardsKeysAndSettingsOnlyAfterAYesAndOnlyIfItSucceeds(t *testing
 				t.Fatalf("%s: got a join and %q, want none", name, said)
 			}
 			command(t, pc, "key list", 0, "bob")
-			command(t, pc, "config get context.max", 0, "32")
+			command(t, pc, "config get gateway.queue.max", 0, "32")
 		}
 
 		joined, said := joinAsAlice(t, pc, token, "y\n")

@@ -55,7 +55,7 @@ func TestARenamedNodeKeepsItsPlacementsAndSettingsAcrossARestart(t *testing.T) {
 		tr.run(a, "rename b tower", 0)
 		wantName(t, c, b.ID(), "tower")
 		tr.grep(a, "audit", 0, "tower")
-		command(t, b, "config set context.max 8k", 0)
+		command(t, b, "config set gateway.queue.max 8k", 0)
 		wantStatus(t, a.Ask("GET", "/api/v1/audit", ""), http.StatusOK, `"node":"tower"`)
 		if r := b.Generate("m", "hi"); r.Status != http.StatusOK {
 			t.Fatal(r)

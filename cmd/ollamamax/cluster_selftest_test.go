@@ -57,7 +57,7 @@ func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
 		})
 		var report api.Selftest
 		output := command(t, nodes[0], "selftest --json", 0)
-		if err := json.Unmarshal([]byte(output), &report); err != nil || report.Passed != 12 {
+		if err := json.Unmarshal([]byte(output), &report); err != nil || report.Passed != 10 {
 			t.Fatal(err, output)
 		}
 		want := map[string]float64{"a": 50, "b": 25}
@@ -69,7 +69,7 @@ func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
 		}
 		time.Sleep(news)
 		for _, n := range nodes {
-			if loaded := n.Sees(n.Name).Loaded; len(loaded) > 0 || n.Engine.Stats().Loads != 2 { // the second has the largest window
+			if loaded := n.Sees(n.Name).Loaded; len(loaded) > 0 || n.Engine.Stats().Loads != 1 {
 				t.Errorf("%s has %d models loaded after %d loads", n.Name, len(loaded), n.Engine.Stats().Loads)
 			}
 			var plan cluster.Explanation
@@ -86,39 +86,12 @@ func TestSelftestMeasuresEachNodeTeachesAllSchedulersAndUnloads(t *testing.T) {
 			}
 		}
 		var fit api.Fit
-		if err := nodes[1].API().Get(t.Context(), "/api/v1/models/double/fit", &fit); err != nil || len(fit.Nodes) != 2 {
+		if err := nodes[1].API().Get(t.Context(), "/api/v1/models/double/fit", &fit); err != nil || len(fit.Nodes) != 2 || !fit.Generates {
 			t.Fatal(fit, err)
 		}
 		for _, f := range fit.Nodes {
 			if half := want[f.Node] / 2; f.Speed == nil || f.Speed.Low > half || f.Speed.High < half || f.Speed.High > 2*half {
 				t.Errorf("%s (%s): %+v, want about %v", f.Node, f.Why, f.Speed, half)
-			}
-		}
-	})
-}
-
-func TestSelftestFindsTheLargestWindowQuicklyOnSlowNodes(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := c.Start(2, timedEngines, func(s *clustertest.Setup) {
-			s.Machine, s.Engine.Prefill, s.Engine.Models[0].ContextLength = machinetest.Mac().System(), 20, 32768
-			s.Engine.MaxContextOnGPU = s.Index * 30_000
-		})
-		var report api.Selftest
-		began, output := time.Now(), command(t, nodes[0], "selftest --json", 0)
-		if err := json.Unmarshal([]byte(output), &report); err != nil {
-			t.Fatal(err)
-		}
-		largest := map[string]int{}
-		for _, check := range report.Checks {
-			largest[check.Node] += check.Context
-		}
-		if largest["a"] != 32768 || largest["b"] < 8192 || largest["b"] > 30_000 || time.Since(began) > 4*time.Minute {
-			t.Errorf("after %v: %s", time.Since(began), output)
-		}
-		time.Sleep(news)
-		for _, n := range nodes {
-			if loaded := n.Sees(n.Name).Loaded; len(loaded) > 0 {
-				t.Errorf("%s keeps %+v", n.Name, loaded)
 			}
 		}
 	})
@@ -254,8 +227,8 @@ func TestSelftestLoadsNoVariantOfALoadedModel(t *testing.T) {
 		})[0]
 		wantStatus(t, a.Generate("variant", "x"), 200)
 		time.Sleep(2 * time.Minute)
-		tr.grep(a, "selftest other", 0, "^a +(prompt|context)")
-		tr.grep(a, "selftest", 0, "^a +(prompt|context)")
+		tr.grep(a, "selftest other", 0, "^a +prompt")
+		tr.grep(a, "selftest", 0, "^a +prompt")
 	})
 }
 
@@ -312,8 +285,8 @@ func TestSelftestCountsEachPromptOnceAndIsNotTimedWithItsRateLimit(t *testing.T)
 		if err := a.API().Get(t.Context(), "/api/v1/usage", &list); err != nil || len(list.Usage) != 1 {
 			t.Fatal(list, err)
 		}
-		if u := list.Usage[0]; u.User != "ann" || u.Requests != 9 || u.PromptTokens == 0 || u.OutputTokens == 0 {
-			t.Errorf("want four prompts for each node, and one for the failover: %+v", u)
+		if u := list.Usage[0]; u.User != "ann" || u.Requests != 7 || u.PromptTokens == 0 || u.OutputTokens == 0 {
+			t.Errorf("want three prompts for each node, and one for the failover: %+v", u)
 		}
 	})
 }

@@ -47,13 +47,37 @@ func TestAnAdminRotatesTheirOwnKey(t *testing.T) {
 func TestARestoreKeepsASettingThatIsSpelledDifferentlyNow(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		n := c.Start(1)[0]
-		command(t, n, "config set context.models.m 8k", 0)
+		command(t, n, "config set schedule.aliases.a m", 0)
 		backup := n.Ask("POST", "/api/v1/backup", "")
-		command(t, n, "config unset context.models.m", 0)
-		command(t, n, "config set context.models.m:latest 16k", 0)
+		command(t, n, "config unset schedule.aliases.a", 0)
+		command(t, n, "config set schedule.aliases.a:latest other", 0)
 		restored := n.Ask("POST", "/api/v1/restore", backup.Body)
 		wantStatus(t, restored, 200)
 		newTranscript(t).add("# the settings in the response to the restore", gjson.Get(restored.Body, "settings").Raw)
-		command(t, n, "config get context.models", 0, "16k")
+		command(t, n, "config get schedule.aliases", 0, "other")
+	})
+}
+
+func TestAStoredContextSettingIsIgnoredWithAdviceUntilItIsUnset(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		const advice = "start Ollama with OLLAMA_CONTEXT_LENGTH"
+		n := c.Start(1)[0]
+		command(t, n, "config set context.max 32k", 1, advice)
+
+		// A backup of 0.11.0 is the only way to store one.
+		command(t, n, "config set gateway.queue.max 32k", 0)
+		backup := strings.Replace(n.Ask("POST", "/api/v1/backup", "").Body, "gateway.queue.max", "context.max", 1)
+		wantStatus(t, n.Ask("POST", "/api/v1/restore", backup), 200, "context.max")
+		wantStatus(t, c.Start(1)[0].Generate("m", "hi"), 200)
+
+		if _, output := askNode(t, n, "config", "check"); !strings.Contains(output, advice) {
+			t.Errorf("config check: got %q, want %q", output, advice)
+		}
+		command(t, n, "config get", 0, advice, "`ollamamax config unset context.max`")
+		command(t, n, "config get context.max", 1, advice)
+		command(t, n, "config set context.max 64k", 1, advice)
+
+		command(t, n, "config unset context.max", 0)
+		wantField(t, n, "config get", "conflicts.#", "0")
 	})
 }

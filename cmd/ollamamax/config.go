@@ -11,6 +11,7 @@ import (
 	"os"
 	"regexp"
 	"strings"
+	"time"
 
 	"github.com/goccy/go-yaml"
 	"github.com/spf13/cobra"
@@ -62,18 +63,39 @@ func reloadConfigCommand() *cobra.Command {
 }
 
 func checkConfigCommand() *cobra.Command {
+	var f clientFlags
 	var file string
 	cmd := &cobra.Command{
 		Use:   "check [FILE]",
 		Short: "Check a configuration file for errors",
 		Long: "Checks a configuration file for errors, and for settings that cannot work on this machine, " +
 			"such as a missing certificate.\n" +
-			"Without FILE, it checks the configuration file of the service.",
+			"Without FILE, it checks the configuration file of the service, " +
+			"and warns of the cluster's settings that the running node ignores.",
 		Args: optionalFile(&file),
-		RunE: func(cmd *cobra.Command, _ []string) error { return checkConfig(cmd, file, thisService().Config) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if file == "" {
+				warnOfClusterSettings(cmd, &f)
+			}
+			return checkConfig(cmd, file, thisService().Config)
+		},
 	}
+
+	f.add(cmd)
 	cmd.Flags().StringVar(&file, "config", "", "the `FILE` to check, instead of the argument")
 	return cmd
+}
+
+// warnOfClusterSettings prints the warnings of `config get`. It prints nothing without a node, because a file is often checked before the
+// node starts.
+func warnOfClusterSettings(cmd *cobra.Command, f *clientFlags) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
+	defer cancel()
+
+	var all api.ClusterConfig
+	if body, err := f.get(ctx, clusterConfigPath); err == nil && json.Unmarshal(body, &all) == nil {
+		printConflicts(cmd.ErrOrStderr(), all.Conflicts)
+	}
 }
 
 // optionalFile lets a command take the file of --config as its argument.

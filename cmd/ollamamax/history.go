@@ -82,7 +82,7 @@ func printHistoryEntries(w *tabwriter.Writer, h api.History) {
 		nodes := cmp.Or(strings.Join(e.Nodes(), ","), "-")
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%d\t%d\t%s\t%s\t%s\t%s\t%s\t%s\n",
 			e.At.Local().Format(time.Stamp), cmp.Or(e.User, e.Client), cmp.Or(e.Model, "-"), nodes, resultText(&e),
-			e.PromptTokens, e.OutputTokens, contextText(int(e.Context), 0),
+			e.PromptTokens, e.OutputTokens, contextText(int(e.Context)),
 			msText(e.QueueMS), msText(e.LoadMS), msText(e.PromptMS), msText(e.GenerateMS), msText(e.TotalMS))
 	}
 

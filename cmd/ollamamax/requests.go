@@ -54,7 +54,7 @@ func printRequests(w *tabwriter.Writer, requests []api.Request) {
 		}
 		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\n",
 			r.Since.Local().Format(time.TimeOnly), r.Caller, r.EntryNode, r.Model, requestStateText(r), node,
-			contextText(r.Context, 0), queued, firstToken, durationText(totalTime(r)), r.Why)
+			contextText(r.Context), queued, firstToken, durationText(totalTime(r)), r.Why)
 	}
 
 	// The heading is printed once, before the first error.
@@ -127,19 +127,14 @@ func printExplanation(w *tabwriter.Writer, e cluster.Explanation) {
 			estimate = durationText(d)
 		}
 		fmt.Fprintf(w, "%s\t%s\t%d of %d\t%s\t%s\t%s\n", engineText(c.Node, c.Engine), modelState, c.Busy, c.Slots,
-			contextText(c.Context, c.MaxContext), estimate, c.Why)
+			contextText(c.Context), estimate, c.Why)
 	}
 	printConversations(w, e.Conversations)
 }
 
-// contextText describes a context window, and how far it can grow. A 0 stands for an unknown number of tokens.
-func contextText(tokens, maxTokens int) string {
-	switch {
-	case maxTokens > tokens && tokens > 0:
-		return fmt.Sprintf("%d, up to %d", tokens, maxTokens)
-	case maxTokens > tokens:
-		return fmt.Sprint("up to ", maxTokens)
-	case tokens > 0:
+// contextText describes a context window. A 0 stands for an unknown number of tokens.
+func contextText(tokens int) string {
+	if tokens > 0 {
 		return fmt.Sprint(tokens)
 	}
 	return "-"

@@ -28,7 +28,7 @@ func TestExplainListsConversations(t *testing.T) {
 
 func TestExplainShowsTheChosenMachineAndWhyNotTheOthers(t *testing.T) {
 	n := startFakeNode(t, 200, `{"model":"qwen3","chosen":"studio","reason":"model loaded, free","candidates":[
-		{"node":"studio","loaded":true,"busy":0,"slots":2,"context":4096,"max_context":65536,"score":"2.1s"},{"node":"attic","why":"not reachable","slots":1,"score":"9s"}]}`)
+		{"node":"studio","loaded":true,"busy":0,"slots":2,"context":4096,"score":"2.1s"},{"node":"attic","why":"not reachable","slots":1,"score":"9s"}]}`)
 	var cases outputCases
 	cases.add("two candidates", n.output(t, "explain qwen3"))
 	if n.path != "POST /api/v1/schedule/explain" || !strings.Contains(n.body, `"model":"qwen3"`) {

@@ -170,8 +170,6 @@ async function causes() {
     [desktop(1, model('m', 10, 5), model('other', 10, 10)), 'Other models take 10 GiB of the 16 GiB of VRAM.'],
     [desktop(11, model('m', 10, 5)), 'It would fit now.'],
     [desktop(0.5, model('m', 10, 0)), '100 % of m runs on the CPU on pc. 16 GiB of the 16 GiB of VRAM is in other use'],
-    [desktop(1, { ...model('m', 20, 15), overgrown: { fits: 4096 } }), /OllamaMax raised its context window to 8,192 .*set context\.max 4096/],
-    [desktop(1, { ...model('m', 20, 15), overgrown: { fits: 4096, has_own_max: true } }), 'lower its entry in context.models'],
     [unsized, 'The size of the VRAM is unknown.'],
   ]) {
     invented = [machine]

@@ -234,17 +234,6 @@ async function linkInOpenTab(page) {
   await expect(page.locator('.door')).toContainText('This link has expired')
 }
 
-/** @type {(value: string, want: string) => Case} */
-const wrongContextWindow = (value, want) => async (page) => {
-  await signIn(page, admin, 'settings')
-  await button(page, 'Edit Largest context window').click()
-  await dialog(page).getByRole('spinbutton').fill(value)
-  await submit(page)
-  await expect(problem(page)).toContainText(want)
-  await expect(problem(page)).not.toContainText(/ollamamax|context\.max|\dk/)
-  await picture(page, 'context-window')
-}
-
 /** @type {Case} */
 async function refusedValue(page) {
   await signIn(page, admin, 'settings')
@@ -458,8 +447,6 @@ const cases = {
   'signing in: a wrong key': notAKey,
   'signing in: a link in the open tab': linkInOpenTab,
   'signing in: a double click': doubleClickOnSignIn,
-  'errors: a small context window': wrongContextWindow('7', 'at least 1,024 tokens'),
-  'errors: a huge context window': wrongContextWindow('99999999999999999999', 'larger than any'),
   'errors: a value that the node refuses': refusedValue,
   'errors: a key that was revoked meanwhile': revokedMeanwhile,
   'errors: malformed addresses': malformedAddresses,

@@ -138,7 +138,7 @@ async function fit() {
   assert.match(await (await fetch(closet + '/api/v1/selftest', selftest)).text(), /"check":"speed"/)
   await ask('ann/small')
   await text('ann/small would run entirely on the CPU')
-  await text(/context window of up to [\d,]+ tokens; about [\d.,]+–[\d.,]+ tokens\/s, estimated from sentence/, row('studio', '.fit'))
+  await text(/; about [\d.,]+–[\d.,]+ tokens\/s, estimated from sentence/, row('studio', '.fit'))
   await text('to get speed estimates') // closet has run no model
   await check('estimates')
   await ask('absent')

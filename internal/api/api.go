@@ -207,7 +207,7 @@ type Request struct {
 	Resumed   int64      `json:"resumed_after,omitempty"` // the value of Pieces when the response was last resumed
 	// Broke says why the response was last resumed: reset, error, truncated, frozen, garbage or drained.
 	Broke     string `json:"broke,omitempty"`
-	Context   int    `json:"context,omitempty"` // the request's context window in tokens, if its node has chosen one
+	Context   int    `json:"context,omitempty"` // the request's context window in tokens; 0 if unknown
 	Truncated int    `json:"cut,omitempty"`     // the context window, in tokens, to which the engine truncated the prompt
 	// Fallback is the fallback provider to which the prompt was sent, even if no response came.
 	Fallback string          `json:"reserve,omitempty"`

@@ -4,6 +4,8 @@ package api
 type Fit struct {
 	Model string `json:"model"` // canonical, with the tag
 	Size  int64  `json:"size"`  // bytes of its files
+	// Generates says that the model generates text. Only such a model gets an estimate of its speed.
+	Generates bool `json:"generates,omitempty"`
 	// Memory is the bytes that the loaded model needs at least. A long context needs more.
 	Memory int64     `json:"memory"`
 	Nodes  []NodeFit `json:"nodes"`
@@ -18,8 +20,6 @@ type NodeFit struct {
 	Why   string `json:"why"` // why it cannot hold the model; "" if it can
 	// OnGPU is the percentage of the model that fits into the node's VRAM; null if that is unknown.
 	OnGPU *int `json:"on_card"`
-	// Context is the largest context window that the model and the node's memory allow, in tokens; 0 if that is unknown.
-	Context int `json:"context,omitempty"`
 	// Speed is missing until a model has been measured on the node.
 	Speed *SpeedRange `json:"speed,omitempty"`
 }

@@ -45,7 +45,7 @@ const (
 // Check is one row of a Selftest.
 type Check struct {
 	Node   string `json:"node"`  // such as "pc" or "pc/vllm"; "" for the whole cluster
-	Name   string `json:"check"` // prompt, gpu, speed, long-prompt, kv-cache, links, failover, context or unload
+	Name   string `json:"check"` // prompt, gpu, speed, long-prompt, kv-cache, links, failover or unload
 	Model  string `json:"model,omitempty"`
 	Result string `json:"result"`
 	Detail string `json:"detail"`
@@ -53,6 +53,4 @@ type Check struct {
 	// Prefill and Generation are in tokens a second. Only the speed check has them.
 	Prefill    float64 `json:"prefill,omitempty"`
 	Generation float64 `json:"generation,omitempty"`
-	// Context is the largest context window that has worked, in tokens. Only the context check has it.
-	Context int `json:"context,omitempty"`
 }

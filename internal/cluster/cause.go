@@ -27,15 +27,16 @@ const (
 	// Why a node is unavailable to the cluster.
 	CauseOnBattery Cause = "on_battery"
 
-	// Why a model fails, its context window cannot grow, or a machine is about to fail.
+	// Why a model fails, its context window is no larger, or a machine is about to fail.
 	CauseLacksMemory Cause = "lacks_memory"
 	CauseHeat        Cause = "heat"
 
 	// What is known about a model that generates garbage.
 	CauseWorksElsewhere Cause = "works_elsewhere" // the same model works on another node
 
-	// What keeps a context window from growing, and so why a prompt was truncated.
+	// What limits a context window, and so why a prompt did not fit.
 	CauseClientsNumCtx Cause = "clients_num_ctx" // the request's own num_ctx
+	CauseModelsNumCtx  Cause = "models_num_ctx"  // the num_ctx in the model's Modelfile
 	CauseModelsContext Cause = "models_context"  // the context length for which the model was trained
 	CauseContextOff    Cause = "context_off"     // context.enabled is false
 	CauseContextMax    Cause = "context_max"     // context.max

@@ -10,6 +10,9 @@ import (
 // OldestOllama is the oldest supported version of Ollama. An older one is not refused, but lacks some features.
 const OldestOllama = "0.40"
 
+// RecommendedOllama is the first version of Ollama that takes the largest context window that fits, and counts a prompt's tokens.
+const RecommendedOllama = "0.41"
+
 // maxRequires limits the length of Model.Requires, which comes from a registry.
 const maxRequires = 32
 
@@ -45,6 +48,9 @@ func (e *Engine) TooOldFor(requires string) bool {
 
 // IsOutdated reports whether the engine is known to be an Ollama before OldestOllama.
 func (e *Engine) IsOutdated() bool { return e.TooOldFor(OldestOllama) }
+
+// PredatesFitting reports whether the engine is known to be an Ollama before RecommendedOllama, whose default window is fixed.
+func (e *Engine) PredatesFitting() bool { return e.TooOldFor(RecommendedOllama) }
 
 // UpgradeAdvice is a sentence about the nodes whose Ollamas are too old for a model.
 func UpgradeAdvice(model, requires string, nodes ...*Node) string {

@@ -18,7 +18,7 @@ const (
 // Setting is a value that the cluster keeps for all nodes, or for one. Only package config knows what it means.
 type Setting struct {
 	Node NodeID `json:"node,omitempty"` // "" means all nodes
-	// Name is a path such as "context.max". Each entry of a map is a Setting of its own: "schedule.aliases.gpt-4o".
+	// Name is a path such as "models.replicas". Each entry of a map is a Setting of its own: "schedule.aliases.gpt-4o".
 	Name  string `json:"name"`
 	Value string `json:"value"`
 }

@@ -28,7 +28,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/schedule"
 	"github.com/ollamamax/ollamamax/internal/schedule/availability"
 	"github.com/ollamamax/ollamamax/internal/wake"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // Config is the configuration of one node.
@@ -46,7 +45,6 @@ type Config struct {
 	Engines     []engine.Other     `yaml:"engines" reload:"live"`
 	Gateway     Gateway            `yaml:"gateway"`
 	Schedule    Schedule           `yaml:"schedule" reload:"live"`
-	Context     window.Config      `yaml:"context" reload:"live"`
 	PromptCache promptcache.Config `yaml:"prompt_cache"`
 	Sleep       wake.Config        `yaml:"sleep" reload:"live"`
 	Models      models.Config      `yaml:"models"`
@@ -210,7 +208,6 @@ func Default() Config {
 		Cluster:     Cluster{Voters: 5},
 		Gateway:     Gateway{Config: gateway.Default(), Queue: schedule.DefaultQueue()},
 		Schedule:    Schedule{Config: schedule.Default()},
-		Context:     window.Default(),
 		PromptCache: promptcache.Default(),
 		History:     history.Default(),
 		Sleep:       wake.Default(),

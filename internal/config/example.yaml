@@ -353,22 +353,6 @@ schedule:
     # or above this percentage. 0 ignores the GPU.
     not_above_gpu_percent: 0
 
-# Takes effect at once.
-context:
-
-  # enabled lets the node load a model with a larger context window when a prompt needs it and memory allows, and lets
-  # requests with different num_ctx values share the loaded model. With false, Ollama's own context length applies.
-  # Default true.
-  enabled: true
-
-  # max is the largest context window to grow to, in tokens. It never lowers Ollama's default or a request's num_ctx.
-  # Default 0: 65536, and more for a prompt that needs it, as far as the window fits into a discrete GPU's free VRAM.
-  max: 0
-
-  # models replaces max for single models, such as {"qwen3:8b": 131072}. With 0, a model's context window never grows.
-  # Default none.
-  models: {}
-
 prompt_cache:
 
   # enabled turns on the persistent KV cache, which saves a long conversation's KV cache to disk and restores it instead

@@ -56,9 +56,6 @@ var sameAs = map[string][]string{
 	"{p2p.limits.member_streams: 100000000, gateway.max_body_bytes: 1024TiB, gateway.resume.wait: 50y}": { // greater ones overflow
 		"{p2p.limits.member_streams: 9223372036854775807, gateway.max_body_bytes: 9223372036854775807, gateway.resume.wait: 2562047h}",
 	},
-	"context: {max: 32768, models: {a: 1048576, b: 1536}}": {
-		"context: {max: 32k, models: {a: 1M, b: 1.5K}}", "context: {max: '32,768', models: {a: 1024 k, b: 1_536}}",
-	},
 	"gateway.queue.max: 2000":               {"gateway.queue.max: 2k"},
 	"api.listen: 127.0.0.1:11500":           {"api.listen: 11500", "api.listen: HTTP://127.0.0.1:11500", `api.listen: '"127.0.0.1:11500"'`},
 	"engine.url: http://127.0.0.1:8080":     {"engine.url: 8080", "engine.url: ':8080'"},
@@ -99,9 +96,6 @@ func TestWhatIsUnclearOrCannotWorkIsRefusedWithItsCause(t *testing.T) {
 		"node.name: a\nnode: {name: b}\n":                                   "also set at c.yaml:1:1",
 		"node:\n  name:tower\n":                                             "a space after the colon",
 		"gateway.queue.max: 1,000":                                          "a decimal or have a thousands separator",
-		"context.max: 32kB":                                                 "such as 32768 or 32k",
-		"context.max: 32.768":                                               "such as 32768 or 32k",
-		"context.max: 999999M":                                              "use 1 to",
 		"models.download_bandwidth: unlimited":                              "or 0 to turn it off",
 		"models.download_bandwidth: off":                                    "or 0 to turn it off",
 		"models.bandwidth: 100M":                                            "bits or bytes",

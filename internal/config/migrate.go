@@ -22,9 +22,24 @@ var retired = []string{
 	"gateway.retry.hedge", "gateway.stall.first_floor", "gateway.stall.first_ceiling", "schedule.ceiling", "schedule.slices",
 }
 
-// WithoutRetired returns the cluster's settings without those that an earlier release has stored, and that have no effect any more.
-func WithoutRetired(all cluster.Settings) cluster.Settings {
-	return slices.DeleteFunc(slices.Clone(all), func(s cluster.Setting) bool { return slices.Contains(retired, s.Name) })
+// retiredWindows says why the section "context" has no effect, and what replaces it.
+const retiredWindows = "the section context (context.enabled, context.max and context.models) is ignored, because Ollama chooses " +
+	"the context window. For a fixed window, start Ollama with OLLAMA_CONTEXT_LENGTH"
+
+// WhyRetired returns a sentence about a setting of an earlier release that has no effect any more, or "" for any other name.
+func WhyRetired(name string) string {
+	switch {
+	case strings.HasPrefix(name+".", "context."):
+		return retiredWindows
+	case slices.Contains(retired, name):
+		return name + " no longer has any effect"
+	}
+	return ""
+}
+
+// withoutRetired returns the cluster's settings without those that an earlier release has stored, and that have no effect any more.
+func withoutRetired(all cluster.Settings) cluster.Settings {
+	return slices.DeleteFunc(slices.Clone(all), func(s cluster.Setting) bool { return WhyRetired(s.Name) != "" })
 }
 
 // minNanoseconds is the smallest duration without a unit that is read as nanoseconds, as earlier releases read all of them.

@@ -1,6 +1,7 @@
 package config
 
 import (
+	"errors"
 	"fmt"
 	"maps"
 	"reflect"
@@ -13,13 +14,17 @@ import (
 // Some values almost certainly do not mean what their author intended, but earlier releases accepted them. Such a value is refused as a
 // new cluster setting. One that is already in a file or in the cluster's state stays in effect, with a warning.
 
-// minWithoutUnit is the smallest plausible number of tokens or bytes. A smaller one is assumed to lack its unit.
+// minWithoutUnit is the smallest plausible number of bytes. A smaller one is assumed to lack its unit.
 const minWithoutUnit = 1024
 
-// CheckMeaning returns an error if a value for the cluster would be misread. CheckShared finds all other mistakes.
+// CheckMeaning returns an error if a value for the cluster would be misread or ignored. CheckShared finds all other mistakes.
 func CheckMeaning(s cluster.Setting) error {
 	if err := cluster.CheckNoKey(s.Name); err != nil {
 		return err
+	}
+
+	if why := WhyRetired(s.Name); why != "" {
+		return errors.New(why)
 	}
 
 	// A value that cannot be applied at all is left for CheckShared to report.
@@ -52,13 +57,6 @@ func (c *Config) warnOfMisread() {
 
 // misread returns an error for each value that probably does not mean what its author intended.
 func (c *Config) misread() (f findings) {
-	const fewTokens = "%s is only %d tokens, so no context window would grow: write %[2]dk if you mean thousands"
-	f.addIf(lacksUnit(int64(c.Context.Max)), fewTokens, "context.max", c.Context.Max)
-	for _, model := range slices.Sorted(maps.Keys(c.Context.Models)) {
-		tokens := c.Context.Models[model]
-		f.addIf(lacksUnit(int64(tokens)), fewTokens+", or 0 to keep it from growing", "context.models."+model, tokens)
-	}
-
 	f.addSizesWithoutUnit("", reflect.ValueOf(c).Elem())
 
 	// Invalid hours are already reported by Validate.

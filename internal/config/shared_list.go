@@ -21,7 +21,7 @@ var (
 	}
 	// sharedDefaults are set for all nodes, but may well differ on some.
 	sharedDefaults = []string{
-		"context", "gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",
+		"gateway.queue", "gateway.resume", "gateway.stall", "gateway.max_body_bytes", "telemetry.log_level",
 		"gateway.timeouts.read", "gateway.timeouts.write", "schedule.background_work",
 	}
 	// sharedPerNode are set for one node at a time.
@@ -40,7 +40,7 @@ type Shared struct {
 // SameEntry reports whether two names mean the same entry of the map.
 func (s Shared) SameEntry(a, b string) bool {
 	switch s.Path {
-	case "schedule.aliases", "schedule.think", "context.models":
+	case "schedule.aliases", "schedule.think":
 		return cluster.CanonicalModel(a) == cluster.CanonicalModel(b)
 	case "schedule.weights":
 		return strings.EqualFold(a, b)
@@ -124,8 +124,8 @@ func FindShared(s cluster.Setting) (info Shared, key string, err error) {
 
 // notSharedError explains why the cluster cannot store a setting of this name.
 func notSharedError(name string) error {
-	if slices.Contains(retired, name) {
-		return fmt.Errorf("%s no longer has any effect, so there is nothing to change", name)
+	if why := WhyRetired(name); why != "" {
+		return errors.New(why)
 	}
 
 	// The name is followed through the sections. Below a map any name is valid, and below a single value none is.

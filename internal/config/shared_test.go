@@ -9,20 +9,20 @@ import (
 )
 
 func TestSharedValuesYieldToTheFile(t *testing.T) {
-	file, err := Parse("f", []byte("schedule.aliases: {'a:latest': [own]}\ncontext.max: 65536\ngateway.stall.ceiling: 2s"))
+	file, err := Parse("f", []byte("schedule.aliases: {'a:latest': [own]}\ngateway.queue.max: 65536\ngateway.stall.ceiling: 2s"))
 	if err != nil {
 		t.Fatal(err)
 	}
 	c := file.WithShared(cluster.Settings{
 		{Name: "schedule.aliases.a", Value: "x"},
 		{Name: "schedule.aliases.b", Value: "[x:1b, y]"},
-		{Name: "context.max", Value: "8k"},
+		{Name: "gateway.queue.max", Value: "8k"},
 		{Name: "gateway.stall.floor", Value: "5"},
 		{Name: "fault.healing", Value: "OFF"},
 		{Node: "n", Name: "node.labels.p", Value: "${PATH}"},
 		{Name: "engine.command", Value: "x"},
 	})
-	got := fmt.Sprintln(c.Schedule.Aliases, c.Context.Max, c.Gateway.Stall.Floor, c.Fault.Healing, c.Node.Labels, len(c.Ignored))
+	got := fmt.Sprintln(c.Schedule.Aliases, c.Gateway.Queue.Max, c.Gateway.Stall.Floor, c.Fault.Healing, c.Node.Labels, len(c.Ignored))
 	if got != "map[a:latest:[own] b:[x:1b y]] 65536 1.5s off map[p:${PATH}] 4\n" {
 		t.Errorf("got %s and ignored %v", got, c.Ignored)
 	}
@@ -52,9 +52,8 @@ func TestSharedSettingsAreLiveAndDescribed(t *testing.T) {
 
 func TestWrongSharedValuesAreRefused(t *testing.T) {
 	for _, row := range [][3]string{
-		{"context.maxx", "1", "unknown setting"},
-		{"context", "1", "is a section"},
-		{"context.max", "big", "not a context length"},
+		{"gateway.queue.maxx", "1", "unknown setting"},
+		{"gateway.queue", "1", "is a section"},
 		{"access.mode", "open", "configuration file"},
 		{"sleep.command", "x", "configuration file"},
 		{"schedule.aliases", "{a: b}", "one entry at a time"},
@@ -75,13 +74,13 @@ func TestWrongSharedValuesAreRefused(t *testing.T) {
 }
 
 func TestAStoredValueThatIsNowRefusedStillAppliesWithAWarning(t *testing.T) {
-	const text = "context.max: 32\nmodels.disk_reserve_bytes: 100\nschedule.availability.not_during: ['Mon-Wed-Fri 18:00-23:00']"
+	const text = "gateway.resume.max_bytes: 32\nmodels.disk_reserve_bytes: 100\nschedule.availability.not_during: ['Mon-Wed-Fri 18:00-23:00']"
 	file, err := Parse("f", []byte(text))
 	if err != nil || file.Validate() != nil || len(file.Warnings) != 3 {
 		t.Errorf("the file gives %v, %v and the warnings %q", err, file.Validate(), file.Warnings)
 	}
 	stored := cluster.Settings{
-		{Name: "context.max", Value: "32"},
+		{Name: "gateway.resume.max_bytes", Value: "32"},
 		{Node: "n", Name: "schedule.availability.not_during", Value: "Montag 18:00-23:00"},
 	}
 	if err := CheckShared(stored); err != nil {
@@ -89,18 +88,37 @@ func TestAStoredValueThatIsNowRefusedStillAppliesWithAWarning(t *testing.T) {
 	}
 	empty, _ := Parse("f", nil)
 	empty.Node.DataDir = "any"
-	if c := empty.WithShared(stored); c.Context.Max != 32 || len(c.Ignored) > 0 {
-		t.Errorf("context.max is %d, and %v are ignored", c.Context.Max, c.Ignored)
+	if c := empty.WithShared(stored); c.Gateway.Resume.MaxBytes != 32 || len(c.Ignored) > 0 {
+		t.Errorf("gateway.resume.max_bytes is %d, and %v are ignored", c.Gateway.Resume.MaxBytes, c.Ignored)
 	}
 }
 
 func TestARetiredValueThatTheClusterHasStoredIsIgnored(t *testing.T) {
-	stored := cluster.Settings{{Name: "schedule.slices", Value: "false"}, {Name: "context.max", Value: "8k"}}
+	stored := cluster.Settings{
+		{Name: "schedule.slices", Value: "false"},
+		{Name: "context.max", Value: "8k"},
+		{Name: "context.models.qwen3:8b", Value: "0"},
+		{Name: "gateway.queue.max", Value: "8k"},
+	}
 	c := Default().WithShared(stored)
-	if err := CheckShared(stored); err != nil || len(c.Ignored) > 0 || c.Context.Max != 8192 {
-		t.Errorf("got %v, the complaints %v and a context.max of %d; want only that value", err, c.Ignored, c.Context.Max)
+	if err := CheckShared(stored); err != nil || len(c.Ignored) > 0 || c.Gateway.Queue.Max != 8000 {
+		t.Errorf("got %v, the complaints %v and a gateway.queue.max of %d; want only that value", err, c.Ignored, c.Gateway.Queue.Max)
 	}
 	if _, _, err := FindShared(stored[0]); err == nil || !strings.Contains(err.Error(), "no longer has any effect") {
 		t.Errorf("got %v for setting it again, want an error that says why", err)
+	}
+}
+
+func TestAFileWithContextSettingsStartsANodeAndIsToldWhatReplacesThem(t *testing.T) {
+	t.Setenv("WINDOW", "32k")
+	for _, text := range []string{
+		"context:\n  enabled: false\n  max: 32k\n  models: {'qwen3:8b': 0}",
+		"context.max: ${WINDOW}",
+		"context.models: {m: nonsense}",
+	} {
+		c, err := Parse("f", []byte(text))
+		if err != nil || len(c.Warnings) != 1 || !strings.Contains(c.Warnings[0], "OLLAMA_CONTEXT_LENGTH") {
+			t.Errorf("%q: got %v and the warnings %q, want one warning that names OLLAMA_CONTEXT_LENGTH", text, err, c.Warnings)
+		}
 	}
 }

@@ -21,20 +21,13 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 	for _, n := range nodes {
 		for _, m := range n.Models {
 			name := cluster.CanonicalModel(m.Name)
-			_, largest := cluster.Replica{Target: n.Main(), Model: m}.Window()
-			if largest > 0 {
-				holders[name] = append(holders[name], holder{n.Name, largest})
-				continue
-			}
-
-			// The window of a loaded model is marked as such, because a client may have chosen it.
-			if loaded, _ := n.LoadedModel(name); loaded.ContextLength > 0 && n.Condition != cluster.Dead {
-				holders[name] = append(holders[name], holder{n.Name + " (as loaded now)", loaded.ContextLength})
+			if window, _ := (cluster.Replica{Target: n.Main(), Model: m}).Window(); window > 0 {
+				holders[name] = append(holders[name], holder{n.Name, window})
 			}
 		}
 	}
 
-	// Most models of a node have the same window, so models whose windows read the same share one finding.
+	// Models whose windows read the same share one finding.
 	models := map[string][]string{}
 	for _, model := range slices.Sorted(maps.Keys(holders)) {
 		list := holders[model]
@@ -53,7 +46,7 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 
 	for _, text := range slices.Sorted(maps.Keys(models)) {
 		add("cluster", "the context length of "+strings.Join(models[text], ", ")+" differs between nodes: "+text+
-			". Long prompts are routed only to nodes where they fit. "+
-			"For Ollama it depends on context.max and memory, and for llama-server on -c", "")
+			". Long prompts are routed to nodes where they fit. "+
+			"For Ollama it depends on the free memory or OLLAMA_CONTEXT_LENGTH, and for llama-server on -c", "")
 	}
 }

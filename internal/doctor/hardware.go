@@ -136,10 +136,6 @@ func diagnoseLoaded(n *cluster.Node, hasRemedy bool, add, warn addFunc) {
 			add(n.Name, l.Name+" runs on the CPU: the NVIDIA GPU is not used, and nothing is offloaded to its VRAM", howToUseTheGPU(n))
 			return
 		}
-		if l.Overgrown != nil {
-			warn(n.Name, whereLoaded(n, l)+". "+l.Overgrown.Cause(l.ContextLength), l.Overgrown.Remedy())
-			continue
-		}
 		if n.FitOf(l) == cluster.Spilled && l.VRAM > 0 {
 			warn(n.Name, whereLoaded(n, l), howToFit(n, l))
 			continue

@@ -27,20 +27,20 @@ const moveAfter = 2
 
 // Probe serves a chat or a completion of the self-test. The response begins on the engine "from". If "to" is another engine, the response
 // moves there as it would in a drain. Probe takes an ordinary lease, so the scheduler learns from it. Aliases, fallback providers and the
-// persistent KV cache do not apply. Unless promptTokens is 0, the context window is chosen as for a prompt of that length.
+// persistent KV cache do not apply.
 //
 // The prompt counts towards the caller's usage and limits, which may delay or refuse it. Probe calls admitted once it has passed them.
 //
 // resumed says that a second attempt has finished the response, and moveErr why a move has failed. Other errors are written to w.
 func (g *Gateway) Probe(
-	w http.ResponseWriter, r *http.Request, from, to cluster.EngineID, promptTokens int, admitted func(),
+	w http.ResponseWriter, r *http.Request, from, to cluster.EngineID, admitted func(),
 ) (resumed bool, moveErr error) {
 	// The request goes through a copy of its ordinary route, with another serve function.
 	all := routes()
 	index := slices.IndexFunc(all, func(rt *route) bool { return rt.path == r.URL.Path })
 	rt := *all[index]
 	rt.serve = func(g *Gateway, x *exchange) {
-		x.selfTest = &selfTest{from: from, to: to, promptTokens: promptTokens}
+		x.selfTest = &selfTest{from: from, to: to}
 		req := g.read(x)
 		if req == nil {
 			return

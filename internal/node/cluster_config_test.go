@@ -53,7 +53,7 @@ func TestClusterSettingsReachEveryNodeAndOutliveTheQuorum(t *testing.T) {
 		}
 		late.Start()
 		wantText(t, late.Generate("v4.1", "hi"), 200, "")
-		wantText(t, setShared(late, "", "context.max", "8k"), 503, "")
+		wantText(t, setShared(late, "", "gateway.queue.max", "8k"), 503, "")
 		wantText(t, late.Ask("GET", "/api/v1/config", ""), 200, `"schedule.aliases":"cluster"`)
 	})
 }
@@ -75,11 +75,11 @@ func TestClusterSettingsAreAuditedAndRestoredWithoutTheWebhook(t *testing.T) {
 		const hook = "https://chat.example/s3cret"
 		wantText(t, setShared(a, "", "fault.webhook", hook), 200, "(hidden)")
 		wantText(t, setShared(a, "", "fault.webhok", hook), 400, "unknown setting")
-		wantText(t, setShared(a, "", "context.max", "8k"), 200, "")
+		wantText(t, setShared(a, "", "gateway.queue.max", "8k"), 200, "")
 		wantText(t, setShared(a, "a", "node.labels.zone", "attic"), 200, "")
 		backup, audit := a.Ask("POST", "/api/v1/backup", ""), a.Ask("GET", "/api/v1/audit", "")
-		wantText(t, backup, 200, "context.max")
-		wantText(t, audit, 200, "set context.max to 8k")
+		wantText(t, backup, 200, "gateway.queue.max")
+		wantText(t, audit, 200, "set gateway.queue.max to 8k")
 		for _, text := range []string{backup.Body, audit.Body, a.Log(), a.Ask("GET", "/api/v1/config", "").Body} {
 			if strings.Contains(text, "s3cret") {
 				t.Errorf("the webhook is in %s", text)
@@ -88,9 +88,9 @@ func TestClusterSettingsAreAuditedAndRestoredWithoutTheWebhook(t *testing.T) {
 		other := c.New(func(s *clustertest.Setup) { s.Alone = true })
 		other.Start()
 		wantText(t, other.Ask("POST", "/api/v1/restore", backup.Body), 200, `"node.labels.zone on a","action":"skip"`)
-		wantText(t, other.Ask("GET", "/api/v1/config", ""), 200, `"max":8192`)
+		wantText(t, other.Ask("GET", "/api/v1/config", ""), 200, `"max":8000`)
 
-		wantText(t, setShared(a, "", "context.max", "16k"), 200, "")
+		wantText(t, setShared(a, "", "gateway.queue.max", "16k"), 200, "")
 		wantText(t, a.Ask("PATCH", clusterConfig, `{"name":"node.labels.zone","node":"a","unset":true}`), 200, "")
 		wantText(t, a.Ask("POST", "/api/v1/restore", backup.Body), 200, "has another value now")
 		wantText(t, a.Ask("GET", clusterConfig, ""), 200, `"value":"16k"`)
@@ -102,8 +102,7 @@ func TestASettingThatIsMisreadIsRefused(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1)[0]
 		const hours = "schedule.availability.not_during"
-		wantText(t, setShared(a, "", "context.max", "32"), 400, "32k")
-		wantText(t, setShared(a, "", "context.models.m", "512"), 400, "512k if you mean thousands, or 0")
+		wantText(t, setShared(a, "", "gateway.resume.max_bytes", "32"), 400, "32MB")
 		wantText(t, setShared(a, "A", hours, "Mon-Wed-Fri 18:00-23:00"), 400, "not a day")
 		wantText(t, setShared(a, "A", hours, "Mon,Wed,Fri 18:00-24:00, Sat 10:00 - 12:00"), 200, `"conflicts":[]`)
 		wantText(t, a.Ask("GET", "/api/v1/config", ""), 200, `["Mon,Wed,Fri 18:00-24:00"`)
@@ -118,7 +117,6 @@ func TestASettingTakesEffectOrIsQuestioned(t *testing.T) {
 		wantText(t, setShared(a, "", "schedule.aliases.typo", "mm,m"), 200, "schedule.aliases.typo names the model mm")
 		wantText(t, setShared(a, "", "schedule.aliases.m", "m"), 200, "schedule.aliases.m has no effect")
 		wantText(t, setShared(a, "", "models.repair_after", "10"), 200, "has no unit, so it means 10 seconds")
-		wantText(t, setShared(a, "", "context.models.mm", "8k"), 200, "context.models.mm has no effect")
 		const hours = "schedule.availability.not_during"
 		wantText(t, setShared(a, "a", hours, "Tue-Fri 09:00-12:00, 13:00-17:00"), 200, "has 13:00-17:00 without days")
 		wantText(t, setShared(a, "", "schedule.policy", "round-robin"), 200, "schedule.policy has no effect")
@@ -137,7 +135,7 @@ func TestAKeyInTheModelFieldIsKeptNowhere(t *testing.T) {
 		key := cluster.NewSecret()
 		a.Generate(key, "hi")
 		wantText(t, a.Ask("POST", "/api/pull", fmt.Sprintf(`{"model":%q}`, key)), 400, "not the name of a model")
-		wantText(t, setShared(a, "", "context.models."+key, "8k"), 400, "not the name of a model")
+		wantText(t, setShared(a, "", "schedule.aliases."+key, "m"), 400, "not the name of a model")
 		kept := map[string]string{"the log": a.Log()}
 		for _, path := range []string{"config", "history", "requests?recent", "usage", "audit", "audit?refused", "transfers"} {
 			kept[path] = a.Ask("GET", "/api/v1/"+path, "").Body
@@ -153,8 +151,8 @@ func TestAKeyInTheModelFieldIsKeptNowhere(t *testing.T) {
 func TestAuditWithRefusedFalseListsTheChanges(t *testing.T) {
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1)[0]
-		setShared(a, "", "context.max", "8k")
-		wantText(t, a.Ask("GET", "/api/v1/audit?refused=false", ""), 200, "set context.max")
+		setShared(a, "", "gateway.queue.max", "8k")
+		wantText(t, a.Ask("GET", "/api/v1/audit?refused=false", ""), 200, "set gateway.queue.max")
 	})
 }
 
@@ -163,6 +161,6 @@ func TestANewcomerCanChangeASettingWhileAMemberThatItHasNeverMetIsOff(t *testing
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
 		c.Start(4)[3].Stop()
 		newcomer := c.Start(1)[0]
-		wantText(t, setShared(newcomer, "", "context.max", "8k"), 200, "")
+		wantText(t, setShared(newcomer, "", "gateway.queue.max", "8k"), 200, "")
 	})
 }

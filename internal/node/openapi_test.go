@@ -157,7 +157,7 @@ func TestRealRequestsAndResponsesFitTheOpenAPISchemas(t *testing.T) {
 		try(200, "PUT /api/v1/models/{model}/placement", "a", `{"replicas":"all"}`)
 		try(200, "PUT /api/v1/models/{model}/placement", "a", `{"replicas":1,"nodes":["a"]}`)
 		try(400, "PUT /api/v1/models/{model}/placement", "a", `{"replicas":"many"}`)
-		try(200, "PATCH /api/v1/cluster/config", "", `{"name":"context.max","value":"32k"}`)
+		try(200, "PATCH /api/v1/cluster/config", "", `{"name":"gateway.queue.max","value":"32k"}`)
 		try(200, "GET /api/v1/cluster/config", "", "")
 		try(200, "POST /api/v1/restore?dry_run=true", "", try(200, "POST /api/v1/backup", "", "").Raw)
 		try(200, "POST /api/v1/cluster/leader", "", `{"node":"a"}`)

@@ -138,21 +138,6 @@ func TestAChangedFileCountsByItselfUnlessSomethingIsWrongWithIt(t *testing.T) {
 	})
 }
 
-func TestAContextLimitForAnUnknownModelIsLogged(t *testing.T) {
-	t.Parallel()
-	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {
-		n, write := startFollowing(t, c)
-		c.AwaitSettled()
-		write("context: {models: {m: 8192, misspelt: 8192}}\n")
-		if _, err := n.Process().Reload(); err != nil {
-			t.Fatal(err)
-		}
-		if log := n.Log(); strings.Count(log, "context.models names") != 1 || !strings.Contains(log, "model=misspelt") {
-			t.Error("want one warning, about the model misspelt")
-		}
-	})
-}
-
 func TestSettingsThatNeedAStartAreNamedAndOthersCountAtOnce(t *testing.T) {
 	t.Parallel()
 	clustertest.Run(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -89,7 +89,7 @@ func TestAnMLXModelHasItsTrainedLength(t *testing.T) {
 	mac := loaded(ready("mac", "m"), "m", 4096)
 	mac.Models[0] = cluster.Model{Name: "m", Runner: cluster.MLX, Context: 4096, Tags: []byte(`{"details":{"context_length":32768}}`)}
 	got := scheduler(t, Default(), mac).Explain(promptOfTokens(20_000)).Candidates[0]
-	if !got.Fits || got.MaxContext != 32768 {
+	if !got.Fits || got.Context != 32768 {
 		t.Errorf("%+v", got)
 	}
 }

@@ -95,8 +95,6 @@ func onGPU(_ context.Context, s *subject) api.Check {
 		return skipped("it is unknown whether the whole model is in VRAM: Ollama would not report a spill, and the GPU's driver does not tell")
 	case fit == cluster.Fitted:
 		return passed("100%% on the GPU, in %s of VRAM", cluster.FormatMemory(loaded.VRAM))
-	case loaded.Overgrown != nil:
-		return failed("the model runs partly on the CPU: "+loaded.Overgrown.Cause(loaded.ContextLength), loaded.Overgrown.Remedy())
 	case loaded.VRAM > 0:
 		return failed(fmt.Sprintf("only %d%% of the model is on the GPU", 100*loaded.VRAM/loaded.Size),
 			"Use a smaller model or context length, or close other programs that use VRAM")
@@ -135,8 +133,7 @@ func (r *run) speed(ctx context.Context, s *subject) api.Check {
 	return c
 }
 
-// longPrompt checks that the engine does not truncate a long prompt. It stays within the loaded context window, because a larger one would
-// reload the model.
+// longPrompt checks that the engine does not truncate a long prompt. It stays within the loaded context window.
 func (r *run) longPrompt(ctx context.Context, s *subject) api.Check {
 	const maxBytesPerToken = 8
 	freeTokens := float64(s.window() - s.baseTokens)

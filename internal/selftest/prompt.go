@@ -48,7 +48,7 @@ func (r *run) sendPrompt(ctx context.Context, from, to *subject, text string) (*
 	isOllama := from.Engine.Can().Stores
 	if isOllama {
 		body["think"] = false
-		// With truncate, the context window never grows.
+		// With truncate, no prompt of the test makes the node reload a model for a larger window.
 		body["truncate"] = true
 	}
 
@@ -63,7 +63,7 @@ func (r *run) sendPrompt(ctx context.Context, from, to *subject, text string) (*
 		}
 	}
 
-	return r.send(ctx, from, to, r.asLoaded(from, body), 0)
+	return r.send(ctx, from, to, r.asLoaded(from, body))
 }
 
 // chat returns the body of a chat request that generates at most output tokens.
@@ -91,8 +91,8 @@ func (r *run) asLoaded(s *subject, body map[string]any) []byte {
 	return r.AsLoaded(s.Target, s.model, s.encode(body))
 }
 
-// send sends a chat request through the gateway. Unless room is 0, the request gets a context window for a prompt of that many tokens.
-func (r *run) send(ctx context.Context, from, to *subject, data []byte, room int) (*response, error) {
+// send sends a chat request through the gateway.
+func (r *run) send(ctx context.Context, from, to *subject, data []byte) (*response, error) {
 	request, err := http.NewRequestWithContext(ctx, http.MethodPost, dialect.ChatRoute, bytes.NewReader(data))
 	if err != nil {
 		return nil, err
@@ -103,7 +103,7 @@ func (r *run) send(ctx context.Context, from, to *subject, data []byte, room int
 
 	got := &response{header: http.Header{}, sent: time.Now()}
 	admitted := false
-	got.resumed, err = r.Probe(got, request, from.ID(), to.ID(), room, func() {
+	got.resumed, err = r.Probe(got, request, from.ID(), to.ID(), func() {
 		admitted = true
 		// The clock restarts here, because a wait for a rate limit is not the engine's time.
 		got.sent = time.Now()

@@ -4,7 +4,7 @@
 // wakes no node, leaves busy engines alone, and unloads what it has loaded.
 //
 //   - choose.go: which model an engine is tested with, and when it is left alone.
-//   - engine.go, cluster.go, window.go: the checks. prompt.go sends their prompts.
+//   - engine.go, cluster.go: the checks. prompt.go sends their prompts.
 //
 // Start reading at Tester.Run.
 package selftest
@@ -41,7 +41,7 @@ type Tester struct {
 	AsLoaded func(t cluster.Target, model string, body []byte) []byte
 	// Probe serves a request on one engine, and makes it fail over if the second engine differs. It reports whether the response was
 	// resumed. See gateway.Gateway.Probe.
-	Probe func(w http.ResponseWriter, r *http.Request, from, to cluster.EngineID, room int, admitted func()) (bool, error)
+	Probe func(w http.ResponseWriter, r *http.Request, from, to cluster.EngineID, admitted func()) (bool, error)
 	// TryCache saves a model's KV cache and restores it. See promptcache.Keeper.Trial.
 	TryCache func(ctx context.Context, id cluster.EngineID, model string) (tokens int, skipped string, err error)
 	// Network and Requests ask the nodes for their links and their requests. See survey.Survey.
@@ -100,13 +100,6 @@ func (t *Tester) Run(ctx context.Context, model, remoteAddr string, progress fun
 	}
 	r.check(ctx, "", "links", r.links)
 	r.check(ctx, "", "failover", r.failover)
-
-	// The context windows grow only after the failover check, which needs them to be equal.
-	for _, s := range r.subjects {
-		if s.works {
-			r.check(ctx, s.Name(), "context", func(ctx context.Context) api.Check { return r.largestWindow(ctx, s) })
-		}
-	}
 
 	// After a cancellation, an engine needs a moment to notice that its request has ended.
 	if ctx.Err() != nil {
@@ -198,7 +191,7 @@ func (r *run) unloadFrom(ctx context.Context, s *subject) error {
 	if !isLoaded || !s.Serves() || s.isPinned(loaded) {
 		return nil
 	}
-	_, err := r.send(ctx, s, s, s.encode(map[string]any{"keep_alive": 0}), 0)
+	_, err := r.send(ctx, s, s, s.encode(map[string]any{"keep_alive": 0}))
 	return err
 }
 

@@ -47,7 +47,7 @@ func (h *home) advice(m *machine) (commands []string) {
 func (h *home) tryCommand(m *machine, words []string) error {
 	ctx, cancel := context.WithTimeout(h.t.Context(), hour/2)
 	defer cancel()
-	change := api.SettingChange{Name: "context.max", Value: new("65536")}
+	change := api.SettingChange{Name: "schedule.affinity", Value: new("true")}
 	switch words[0] {
 	case "doctor", "plans", "pull", "recover": // they need no other node
 		return nil

@@ -30,6 +30,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/httppool"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/schedule"
+	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // machine is a node like those of internal/node, but without Raft, and with pipes instead of sockets.
@@ -114,8 +115,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	cfg.Context.Max = cmp.Or(m.day.maxContext, dayContext)
-	m.windows = local.New(cfg.Context, local.Deps{
+	m.windows = local.New(window.Config{Enabled: true, Max: cmp.Or(m.day.maxContext, dayContext)}, local.Deps{
 		Log: log, View: m.view.Load, Engines: m.engine, Own: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
 		Manifest: func(string) []byte { return nil }, HasOtherClients: func(context.Context) bool { return true },
 		MayBeLoading: func(context.Context) bool { return true },

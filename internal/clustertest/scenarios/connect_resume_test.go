@@ -149,7 +149,7 @@ func TestConnectReportsThatTheRestOfAResponseHadATruncatedPrompt(t *testing.T) {
 	}, func(s *clustertest.Setup) {
 		s.Engine.Truncates = true
 		if s.Config.Node.Name != "a" {
-			s.Config.Context.Max = 4096
+			s.Engine.Context = 4096
 		}
 	})
 }

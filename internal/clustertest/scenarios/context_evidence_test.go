@@ -119,9 +119,8 @@ func TestAPromptThatIsTruncatedAtTheClientsNumCtxIsAFault(t *testing.T) {
 
 func TestATruncatedPromptNamesItsLimitOnAnyNodeAndSoonNeedsNoAttention(t *testing.T) {
 	for want, limit := range map[string]clustertest.Option{
-		"has reached context.max":     func(s *clustertest.Setup) { s.Config.Context.Max = 8192 },
-		"its entry in context.models": func(s *clustertest.Setup) { s.Config.Context.Models = map[string]int{"m": 8192} },
-		"context.enabled is false":    func(s *clustertest.Setup) { s.Config.Context.Enabled = false },
+		"The Modelfile of m": func(s *clustertest.Setup) { s.Engine.Models[0].NumCtx = 8192 },
+		"m was trained":      func(s *clustertest.Setup) { s.Engine.Models[0].ContextLength = 8192 },
 	} {
 		t.Run(want, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -261,7 +261,7 @@ func TestATruncationAfterTheFirstKeepAliveIsReportedInATrailer(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1, truncating, func(s *clustertest.Setup) {
 			s.Engine.LoadTime = 40 * time.Second
-			s.Config.Context.Max = 8192
+			s.Engine.Context = 8192
 		})[0]
 
 		body := strings.NewReader(longChat(12_000, `"stream":true,"max_tokens":2,`))

@@ -110,31 +110,6 @@ func TestAWindowStaysOnTheGPUIfATokenCostsMoreThanEstimated(t *testing.T) {
 	}
 }
 
-func TestOnlyASetMaximumTruncatesAPromptForWhichTheGPUHasRoom(t *testing.T) {
-	for name, tc := range map[string]struct {
-		option clustertest.Option
-		isRead bool
-	}{
-		"a large GPU":   {onGPU(20), true},
-		"a smaller one": {onGPU(14), false},
-		"a set maximum": {func(s *clustertest.Setup) { s.Config.Context.Max = 65536 }, false},
-		"unknown VRAM":  {unknownVRAM, false},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				n := c.Start(1, onGPU(20), tc.option)[0]
-				read := chatOf(t, n, 80000)
-				if isLarger := slices.Max(windowsOf(n)) > 65536; (read >= 80000) != tc.isRead || isLarger != tc.isRead {
-					t.Errorf("got %d of 80,000 tokens read in the windows %v; want all, in more than 65,536: %t", read, windowsOf(n), tc.isRead)
-				}
-				if got := n.View().SelfNode().Models[0].MaxContext; got > 65536 {
-					t.Errorf("got an advertised length of %d, want at most 65536", got)
-				}
-			})
-		})
-	}
-}
-
 func TestANamedNumCtxDecidesWhatTheModelReads(t *testing.T) {
 	const named = `"stream":false,"options":{"num_ctx":2048},`
 	for name, tc := range map[string]struct {

@@ -373,11 +373,9 @@ func TestOnlyTheEngineTruncatesIfTheClientOrTheOwnerHasChosen(t *testing.T) {
 		fields string
 		option clustertest.Option
 	}{
-		"truncate":        {`"truncate":true,`, truncating},
-		"no truncation":   {`"truncate":false,`, func(s *clustertest.Setup) { s.Config.Context.Max = 4096 }},
-		"num_ctx":         {`"options":{"num_ctx":6000},`, truncating},
-		"growth is off":   {``, func(s *clustertest.Setup) { s.Config.Context.Enabled = false }},
-		"off for a model": {``, func(s *clustertest.Setup) { s.Config.Context.Models = map[string]int{"m": 0} }},
+		"truncate":      {`"truncate":true,`, truncating},
+		"no truncation": {`"truncate":false,`, func(s *clustertest.Setup) { s.Engine.Context = 4096 }},
+		"num_ctx":       {`"options":{"num_ctx":6000},`, truncating},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -407,7 +405,7 @@ func TestATrimmedConversationIsResumedOnAnotherNode(t *testing.T) {
 			t.Run(fmt.Sprint(route, " closed template ", closes), func(t *testing.T) {
 				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 					nodes := c.Start(2, onGPU(12), tokenGap(tokenTime), func(s *clustertest.Setup) {
-						s.Config.Context.Max, s.Engine.Length, s.Engine.ClosesAssistant = 8192, 40, closes
+						s.Engine.Context, s.Engine.Length, s.Engine.ClosesAssistant = 8192, 40, closes
 					})
 					body := longChat(12_000, `"stream":true,`)
 					want := expect(t, 200, nodes[0].Ask("POST", route, body))

@@ -21,9 +21,6 @@ func TestAWindowThatTheDriverPagesIsGivenUp(t *testing.T) {
 		if l := self.Loaded[0]; l.Fit != cluster.Spilled || !l.Paged {
 			t.Errorf("got %+v, want a paged model", l)
 		}
-		if m, _ := self.Model("m:latest"); m.MaxContext > 32768 {
-			t.Errorf("the node advertises %d tokens, which do not fit", m.MaxContext)
-		}
 
 		time.Sleep(2 * time.Minute)
 		expectReadWhole(t, n, 100)

@@ -34,9 +34,8 @@ func truncationOf(r clustertest.Response) string {
 }
 
 func TestASmallerWindowResumesAChatOnlyIfItsNodeConfirmsTheWholePrompt(t *testing.T) {
-	grows := func(s *clustertest.Setup) { s.Config.Context.Max = 16384 }
+	grows := func(s *clustertest.Setup) { s.Engine.Context = 16384 }
 	cannotConfirm := func(s *clustertest.Setup) {
-		s.Config.Context.Enabled = false
 		s.Engine.Context = 16384
 	}
 	for name, tc := range map[string]struct {
@@ -56,7 +55,7 @@ func TestASmallerWindowResumesAChatOnlyIfItsNodeConfirmsTheWholePrompt(t *testin
 				a := c.Start(1, onGPU(12), tokenGap(time.Second), func(s *clustertest.Setup) {
 					s.Engine.Length = 40
 					s.Engine.Context = 32768
-					s.Config.Context.Max = 32768
+					s.Engine.Context = 32768
 				})[0]
 
 				// The successor joins when the response has begun.
@@ -82,7 +81,7 @@ func TestATruncatedChatSurvivesTwoFailures(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		small := func(s *clustertest.Setup) {
 			s.Engine.Length = 100
-			s.Config.Context.Max = map[string]int{"a": 16384, "b": 12288, "c": 8192}[s.Config.Node.Name]
+			s.Engine.Context = map[string]int{"a": 16384, "b": 12288, "c": 8192}[s.Config.Node.Name]
 		}
 		nodes := c.Start(3, onGPU(12), tokenGap(time.Second), small)
 		c.Load("m", nodes...)
@@ -122,7 +121,7 @@ func TestASuccessorLeavesRoomForTheResponseAfterAnUnderestimatedPrompt(t *testin
 
 				b := c.New(onGPU(tc.vram), func(s *clustertest.Setup) {
 					s.Config.Node.Labels = map[string]string{"role": "spare"}
-					s.Config.Context.Max = 28672
+					s.Engine.Context = 28672
 					s.Engine.Length = 100
 					s.Engine.LoadTime = 3 * time.Second
 					s.Engine.GPU.RAM = 28 << 30

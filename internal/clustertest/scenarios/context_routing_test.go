@@ -15,7 +15,7 @@ import (
 )
 
 func windowUpTo(node string, tokens int) clustertest.Option {
-	return clustertest.Only(node, func(s *clustertest.Setup) { s.Config.Context.Max = tokens })
+	return clustertest.Only(node, func(s *clustertest.Setup) { s.Engine.Context = tokens })
 }
 
 func TestADeadNodesWindowIsNotAdvertised(t *testing.T) {

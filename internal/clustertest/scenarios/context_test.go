@@ -208,9 +208,7 @@ func TestAClientThatChoosesGetsItsPromptTruncated(t *testing.T) {
 func TestAPromptThatNoWindowHoldsGetsTheLargestOne(t *testing.T) {
 	for name, limit := range map[string]clustertest.Option{
 		"the training": func(s *clustertest.Setup) { s.Engine.Models = []enginetest.Model{{Name: "m", ContextLength: 8192}} },
-		"max":          func(s *clustertest.Setup) { s.Config.Context.Max = 8192 },
-		"the model's":  func(s *clustertest.Setup) { s.Config.Context.Models = map[string]int{"m": 0} },
-		"off":          func(s *clustertest.Setup) { s.Config.Context.Enabled = false },
+		"max":          func(s *clustertest.Setup) { s.Engine.Context = 8192 },
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -396,19 +394,4 @@ func TestAProgramThatUsesOllamaDirectlyCausesFewReloads(t *testing.T) {
 			})
 		})
 	}
-}
-
-func TestClientsAreToldTheWindowThatTheyCanUse(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		a := c.Start(1, truncating, func(s *clustertest.Setup) { s.Config.Context.Max = 20480 })[0]
-		shown := gjson.Get(expect(t, 200, a.Ask("POST", "/api/show", `{"model":"m"}`)).Body, `model_info.fake\.context_length`).Int()
-		listed := gjson.Get(expect(t, 200, a.Ask("GET", "/v1/models", "")).Body, "data.0.context_length").Int()
-		explained := candidate(t, explain(t, a, "/api/generate", `{"model":"m","prompt":"a"}`), "a").MaxContext
-		tagged := gjson.Get(expect(t, 200, a.Ask("GET", "/api/tags", "")).Body, "models.0.details.context_length").Int()
-		if shown != 20480 || listed != 20480 || tagged != 20480 || explained != 20480 {
-			t.Errorf("/api/show has %d, /v1/models %d, /api/tags %d, and explain %d", shown, listed, tagged, explained)
-		}
-		expect(t, 200, askLong(a, 0, 20_000))
-		expectEngine(t, a, 2, 0, 20480)
-	})
 }

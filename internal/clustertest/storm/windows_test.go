@@ -65,7 +65,6 @@ func (s *storm) setUpGPU(m *member, setup *clustertest.Setup) {
 			setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = embeddingBytes, 1<<10
 		}
 	}
-	setup.Config.Context.Max = m.gpu.maxWindow
 	if m.gpu.preloads {
 		setup.Config.Models.Preload = []string{plainModel}
 	}

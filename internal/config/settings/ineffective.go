@@ -20,9 +20,6 @@ type naming struct {
 		Weights map[string]float64  `json:"weights"`
 		Aliases map[string][]string `json:"aliases"`
 	} `json:"schedule"`
-	Context struct {
-		Models map[string]int `json:"models"`
-	} `json:"context"`
 }
 
 // warnings collects warnings about settings. Each one is listed once, however many nodes have the setting.
@@ -37,6 +34,12 @@ func (w warnings) add(name, what, remedy string) {
 func ineffective(shared cluster.Settings, v *cluster.View, reports []Report) []api.SettingConflict {
 	found := warnings{}
 	for _, s := range shared {
+		if why := config.WhyRetired(s.Name); why != "" {
+			remedy := "Remove the stored value with `ollamamax config unset " + s.Name + "`"
+			found[api.SettingConflict{Name: s.Name, What: why, Remedy: remedy}] = true
+			continue
+		}
+
 		// Such a value is refused today, but an earlier version may have stored it.
 		if err := config.CheckMeaning(s); err != nil {
 			const remedy = "Correct it with `ollamamax config set NAME VALUE`"
@@ -81,7 +84,7 @@ func (w warnings) addRouting(v *cluster.View, settings naming) {
 	}
 }
 
-// addModels warns of aliases that a model hides, and of settings that name a model which no node has.
+// addModels warns of aliases that a model hides, and of those that name a model which no node has.
 func (w warnings) addModels(v *cluster.View, settings naming) {
 	const checkName = "Check the name with `ollamamax models`, or pull the model"
 	for alias, models := range settings.Schedule.Aliases {
@@ -94,12 +97,6 @@ func (w warnings) addModels(v *cluster.View, settings naming) {
 			if len(v.Holders(model)) == 0 && !elsewhere {
 				w.add(name, "names the model "+model+", which no node has", checkName)
 			}
-		}
-	}
-
-	for model := range settings.Context.Models {
-		if len(v.Holders(model)) == 0 {
-			w.add("context.models."+model, "has no effect, because no node has that model", checkName)
 		}
 	}
 }

@@ -78,7 +78,7 @@ func Describe(state *cluster.State, v *cluster.View, reports []Report) api.Clust
 		})
 	}
 
-	for _, s := range config.WithoutRetired(state.Settings) {
+	for _, s := range state.Settings {
 		if s.Secret() && s.Value != "" {
 			s.Value = "(hidden)"
 		}

@@ -46,11 +46,11 @@ func TestAFaultNamesOnlyTheCauseThatAppliesAndItsRemedy(t *testing.T) {
 		happens     func(*world)
 		want, never string
 	}{
-		"the model's context":   {reports(cluster.PromptTruncated, cluster.CauseModelsContext), "shared was trained", "context.max|memory"},
-		"context.max":           {reports(cluster.PromptTruncated, cluster.CauseContextMax), "set context.max", "memory|enabled"},
-		"context.models":        {reports(cluster.PromptTruncated, cluster.CauseContextModels), "context.models", "context.max|memory"},
-		"context.enabled":       {reports(cluster.PromptTruncated, cluster.CauseContextOff), "context.enabled", "context.max|memory"},
-		"no memory for context": {reports(cluster.PromptTruncated, cluster.CauseLacksMemory), "q8_0", "context.max|enabled"},
+		"the model's context":   {reports(cluster.PromptTruncated, cluster.CauseModelsContext), "shared was trained", "OLLAMA_|memory"},
+		"a Modelfile's num_ctx": {reports(cluster.PromptTruncated, cluster.CauseModelsNumCtx), "Modelfile of shared", "OLLAMA_|memory"},
+		"an old Ollama":         {reports(cluster.PromptTruncated, cluster.CauseOldEngine), "Update Ollama", "q8_0"},
+		"no memory for context": {reports(cluster.PromptTruncated, cluster.CauseLacksMemory), "higher OLLAMA_CONTEXT_LENGTH", "Update"},
+		"a limit of 0.11.0":     {reports(cluster.PromptTruncated, "context_max"), "`ollamamax explain shared`", "context.max"},
 		"an unknown limit":      {reports(cluster.PromptTruncated, "of a newer node"), "`ollamamax explain shared`", "{"},
 		"no memory for a model": {reports(cluster.ModelFails, cluster.CauseLacksMemory), "more memory", "Ollama"},
 		"a model's own error":   {reports(cluster.ModelFails, cluster.CauseOther), "Evidence", "than is available"},

@@ -280,10 +280,10 @@ func TestTruncatedPromptsAreOneFaultOfNoMachine(t *testing.T) {
 	symptom(w.node("c"), cluster.PromptTruncated, "of-c")
 	w.pass(time.Minute)
 	all := w.book.list()
-	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c were truncated" {
+	if len(all) != 1 || len(all[0].Machines) > 0 || all[0].What != "Prompts for shared and of-c did not fit, and were truncated or refused" {
 		t.Fatalf("%+v", all)
 	}
-	if !strings.Contains(all[0].Advice, "context.max") {
+	if !strings.Contains(all[0].Advice, "ollamamax explain") {
 		t.Error(all[0].Advice)
 	}
 }

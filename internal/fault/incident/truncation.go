@@ -11,49 +11,46 @@ import (
 // truncationWords has no cause and no advice, because these depend on the limit that the prompts have met.
 var truncationWords = words{
 	severity: cluster.Warning,
-	what:     "Prompts for {model} were truncated",
-	cluster:  "The requests are served with truncated prompts, and a response header reports that",
+	what:     "Prompts for {model} did not fit, and were truncated or refused",
+	cluster:  "A response header reports each truncated prompt, and a refusal makes an agent compact its conversation",
 }
 
 // truncationLimits has the cause and the advice for each limit of a context window. {model} stands for the models that have met it.
 var truncationLimits = map[cluster.Cause]words{
 	cluster.CauseClientsNumCtx: {
 		advice: "Raise num_ctx in that client, which may call it the context window or context length. " +
-			"Or remove the setting, so that the window grows by itself",
+			"Or remove the setting, so that Ollama chooses the window",
 	},
 	cluster.CauseModelsContext: {
 		cause:  "The prompts are longer than the context length for which {model} was trained",
 		advice: "Shorten or split the prompts, or use a model with a longer context length than {model}",
 	},
-	cluster.CauseContextOff: {
-		cause:  "The context window of {model} does not grow, because context.enabled is false",
-		advice: "Set context.enabled to true, or shorten the prompts",
+	cluster.CauseModelsNumCtx: {
+		cause:  "The Modelfile of {model} limits the context window with num_ctx",
+		advice: "Raise or remove num_ctx in the Modelfile of {model}, and create the model again",
 	},
-	cluster.CauseContextMax: {
-		cause: "The context window of {model} has reached context.max, or without that setting 65,536 tokens and the free VRAM",
-		advice: "Set a higher maximum with `ollamamax config set context.max TOKENS`, which may move a part of the model to the CPU, " +
-			"or shorten the prompts",
-	},
-	cluster.CauseContextModels: {
-		cause:  "The context window of {model} has reached its entry in context.models",
-		advice: "Raise the entry of {model} in context.models, or shorten the prompts",
+	cluster.CauseOldEngine: {
+		cause: "An Ollama before " + cluster.RecommendedOllama + " gives {model} a fixed context window, however much memory is free",
+		advice: "Update Ollama, which then takes the largest window that fits. " +
+			"If you cannot, start it with a higher OLLAMA_CONTEXT_LENGTH",
 	},
 	cluster.CauseLacksMemory: {
-		cause:  "No node has enough memory for a larger context window of {model}",
-		advice: "Free memory with a smaller model or with OLLAMA_KV_CACHE_TYPE=q8_0, or shorten the prompts",
+		cause: "Ollama gave {model} the largest context window that fitted in memory, unless OLLAMA_CONTEXT_LENGTH sets one",
+		advice: "Start Ollama with a higher OLLAMA_CONTEXT_LENGTH, at the price of running {model} partly on the CPU. " +
+			"A smaller model or OLLAMA_KV_CACHE_TYPE=q8_0 leaves more room for the window",
 	},
 	// This entry also stands for a cause that is missing or unknown.
 	cluster.CauseOther: {
 		cause: "The prompts did not fit the context window of any node that could serve them",
-		advice: "Run `ollamamax explain {first}` to see the largest windows, " +
-			"and compare them with context.max and the model's context length",
+		advice: "Run `ollamamax explain {first}` to see the windows. " +
+			"Start an engine with a higher context length, or shorten the prompts",
 	},
 }
 
 // adaptToTruncation names each limit that the prompts have met, and what helps against it.
 func (w *words) adaptToTruncation(f *finding) {
 	if len(f.Models) == 0 {
-		w.what = "Prompts were truncated"
+		w.what = "Prompts did not fit, and were truncated or refused"
 	}
 
 	var causes, advice []string
@@ -79,7 +76,7 @@ func (w *words) adaptToTruncation(f *finding) {
 	w.advice = strings.Join(advice, ". ")
 }
 
-// limitOf returns a symptom's key in truncationLimits. A newer node may report a Cause that this one does not know.
+// limitOf returns a symptom's key in truncationLimits. A node of another release may report a Cause that this one does not know.
 func limitOf(s cluster.Symptom) cluster.Cause {
 	if _, isKnown := truncationLimits[s.Cause]; isKnown {
 		return s.Cause

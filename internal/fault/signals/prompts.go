@@ -14,7 +14,7 @@ const (
 	truncatedLately  = time.Hour
 )
 
-// Truncation describes a prompt that an engine has truncated. Each number is in tokens, and may be 0.
+// Truncation describes a prompt that did not fit, so that an engine has truncated or refused it. Each number is in tokens, and may be 0.
 type Truncation struct {
 	Model    string // a CanonicalModel
 	Replicas []cluster.Replica
@@ -23,7 +23,7 @@ type Truncation struct {
 	NumCtx   int // the request's own
 }
 
-// NoteTruncation records that a prompt of this node's client is truncated. It never blocks for long.
+// NoteTruncation records that a prompt of this node's client did not fit. It never blocks for long.
 func (w *Watch) NoteTruncation(t Truncation) {
 	why := t.reason()
 	w.models.mu.Lock()
@@ -32,37 +32,41 @@ func (w *Watch) NoteTruncation(t Truncation) {
 }
 
 func (t Truncation) reason() cluster.Reason {
-	why := cluster.Reason{Cause: t.cause(), Text: "a prompt was longer than the context window of every node"}
+	why := cluster.Reason{Cause: t.cause(), Text: "a prompt did not fit its context window"}
 	switch {
 	case why.Cause == cluster.CauseClientsNumCtx:
 		why.Text = fmt.Sprintf("a client sets num_ctx to %d, which is too small for its prompts", t.NumCtx)
 	case t.Prompt > t.Window && t.Window > 0:
-		why.Text = fmt.Sprintf("a prompt had about %d tokens, but the largest context window holds %d", t.Prompt, t.Window)
+		why.Text = fmt.Sprintf("a prompt had about %d tokens, but its context window held %d", t.Prompt, t.Window)
 	}
 	return why
 }
 
 // cause returns the limit that the prompt has met on the replica with the largest window, or CauseOther if that is not known.
 func (t Truncation) cause() cluster.Cause {
-	var roomiest cluster.Model
+	var roomiest cluster.Replica
 	largest := -1
 	for _, r := range t.Replicas {
-		if _, window := r.Window(); r.Serves() && window > largest {
-			roomiest = r.Model
+		if window, _ := r.Window(); r.Serves() && window > largest {
+			roomiest = r
 			largest = window
 		}
 	}
 
-	// The model's own limit comes first, because neither a larger num_ctx nor any setting raises it.
-	trained := roomiest.Trained()
-	hasMetLargest := max(t.Prompt, t.Window) >= largest
+	// The model's own limit comes first, because neither a larger num_ctx nor more memory raises it.
+	hasMet := func(limit int) bool { return limit > 0 && limit <= t.Window }
 	switch {
-	case trained > 0 && t.Window >= trained:
+	case hasMet(roomiest.Model.Trained()):
 		return cluster.CauseModelsContext
-	case t.NumCtx > 0 && t.NumCtx <= t.Window:
+	case hasMet(t.NumCtx):
 		return cluster.CauseClientsNumCtx
-	case hasMetLargest && roomiest.MaxContextCause != "":
-		return roomiest.MaxContextCause
+	case hasMet(roomiest.Model.OwnContext):
+		return cluster.CauseModelsNumCtx
+	case !roomiest.Engine.Can().Stores:
+		// The remaining limits are those of an Ollama.
+		return cluster.CauseOther
+	case roomiest.Engine.PredatesFitting():
+		return cluster.CauseOldEngine
 	}
-	return cluster.CauseOther
+	return cluster.CauseLacksMemory
 }

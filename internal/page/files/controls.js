@@ -51,9 +51,9 @@ export function oneOf(options) {
   };
 }
 
-/** A number. k is what that letter stands for in the setting's text. @type {(unit?: string, props?: object, k?: number) => Control} */
-export function number(unit = '', props = {}, k = 1000) {
-  const parse = (/** @type {string} */ text) => /k$/i.test(text) ? Math.floor(Number(text.slice(0, -1)) * k) : Number(text);
+/** A number, which may end in k in the setting's text. @type {(unit?: string, props?: object) => Control} */
+export function number(unit = '', props = {}) {
+  const parse = (/** @type {string} */ text) => /k$/i.test(text) ? Math.floor(Number(text.slice(0, -1)) * 1000) : Number(text);
   return {
     ...plainText,
     words: text => Number.isNaN(parse(text)) ? undefined : `${digits(parse(text))} ${unit}`.trim(),
@@ -113,16 +113,6 @@ export const duration = quantity(timeUnits, 's', text => {
   if (text.replace(part, '')) return NaN;
   return Math.round([...text.matchAll(part)].reduce((total, [, amount, unit]) => total + Number(amount) * factors[unit], 0));
 });
-
-/** It finds the mistakes itself, because the node would suggest a spelling such as 32k, which the field refuses. @type {Control} */
-export const contextWindow = {
-  ...number('tokens', {}, 1024),
-  mistake({ value }) {
-    const tokens = Number(value);
-    if (tokens >= 2 ** 30) return 'This is larger than any model’s context window. Enter a number of tokens, such as 32768.';
-    if (tokens > 0 && tokens < 1024) return `A context window needs at least 1,024 tokens. If you mean ${tokens} thousand, enter ${tokens * 1000}.`;
-  },
-};
 
 /** Gives a control words for the value 0. @type {(words: string, control: Control) => Control} */
 export const zeroMeans = (words, control) => ({

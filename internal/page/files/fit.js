@@ -9,8 +9,8 @@ import { path } from './model-parts.js';
 
 /**
  * @typedef {{low: number, high: number, from: string}} SpeedRange
- * @typedef {{node: string, holds: boolean, why: string, on_card: number | null, context?: number, speed?: SpeedRange}} NodeFit
- * @typedef {{model: string, size: number, memory: number, nodes: NodeFit[], split: boolean}} Fit
+ * @typedef {{node: string, holds: boolean, why: string, on_card: number | null, speed?: SpeedRange}} NodeFit
+ * @typedef {{model: string, size: number, memory: number, generates?: boolean, nodes: NodeFit[], split: boolean}} Fit
  * @typedef {{name: string, at: number, fit?: Fit, problem?: string}} Asked
  */
 
@@ -33,9 +33,8 @@ function where(share) {
 const rough = n => n.toLocaleString('en', { maximumSignificantDigits: 2 });
 
 /** @type {(f: NodeFit) => string} */
-function details({ on_card, context, speed }) {
+function details({ on_card, speed }) {
   const parts = [where(on_card)];
-  if (context) parts.push(`context window of up to ${context.toLocaleString('en')} tokens`);
   if (speed) parts.push(`about ${rough(speed.low)}–${rough(speed.high)} tokens/s, estimated from ${tag(speed.from)}`);
   return parts.join('; ');
 }
@@ -79,7 +78,7 @@ export function fitVerdict(fit) {
 /** @type {(asked: Asked) => HTMLElement} */
 export function fitSection({ name, at, fit, problem }) {
   const needs = fit && ` It needs ${size(fit.size)} of disk space. Once loaded, it takes at least ${memorySize(fit.memory)} of memory, or more with a large context window.`;
-  const unmeasured = fit?.nodes.some(f => f.context && !f.speed);
+  const unmeasured = fit?.generates && fit.nodes.some(f => !f.why && !f.speed);
   return h('section', { class: 'fit', 'data-key': 'fit' },
     h('p', { role: 'status' }, fit ? [h('b', {}, `${tag(fit.model)} ${fitVerdict(fit)[1]}`), needs] : problem || `Looking up ${name}…`),
     fit && table('', [['Node'], ['Fits'], ['Details'], ['Memory for models', 'num opt']], fit.nodes.map(row)),

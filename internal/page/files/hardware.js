@@ -5,8 +5,7 @@ import { memoryAmount, memorySize } from './memory-units.js';
 
 /**
  * @typedef {{total: number, free: number}} Memory
- * @typedef {{fits: number, has_own_max?: boolean}} Overgrown
- * @typedef {{name: string, size?: number, vram: number, context_length?: number, engine?: string, overgrown?: Overgrown,
+ * @typedef {{name: string, size?: number, vram: number, context_length?: number, engine?: string,
  *   fit?: string, paged?: boolean}} Loaded
  * @typedef {{maker: string, name: string, memory: Memory, unified?: boolean, use: string, busy?: number, heat?: number, asleep?: boolean,
  *   why?: string}} Accelerator

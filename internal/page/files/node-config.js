@@ -11,7 +11,7 @@ import { fileOnly, inWords, isRelevant, known } from './settingwords.js';
 
 // These settings are maps of names that a user has chosen, and no sections.
 const maps = [
-  'node.labels', 'context.models', 'engine.env', 'schedule.weights', 'schedule.aliases', 'schedule.think', 'telemetry.traces.headers',
+  'node.labels', 'engine.env', 'schedule.weights', 'schedule.aliases', 'schedule.think', 'telemetry.traces.headers',
 ];
 
 /** @param {Machine} machine */

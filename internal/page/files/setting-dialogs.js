@@ -35,7 +35,7 @@ export function valuesOf({ name, node }) {
 }
 
 /** These maps have the names of models or nodes as keys, which have several spellings. See config.Shared.SameEntry. */
-const looseMaps = ['schedule.aliases', 'schedule.think', 'context.models', 'schedule.weights'];
+const looseMaps = ['schedule.aliases', 'schedule.think', 'schedule.weights'];
 
 /**
  * Asks the node for a setting's value, or for one entry of a map, because another admin may have changed it since the view was drawn.

@@ -1,6 +1,6 @@
 // @ts-check
 // The label, the control and the explanation of each setting.
-import { contextWindow, duration, gpuThreshold, limits, number, oneOf, onOff, plainText, secretURL, size, zeroMeans } from './controls.js';
+import { duration, gpuThreshold, limits, number, oneOf, onOff, plainText, secretURL, size, zeroMeans } from './controls.js';
 import { hours } from './hours.js';
 import { isSingleNode } from './members.js';
 
@@ -29,10 +29,6 @@ export const common = {
   'models.download_bandwidth': {
     label: 'Download limit per second', control: zeroMeans('no limit', size),
     help: 'All downloads from registries share this limit, also those that are running. 0 means no limit.',
-  },
-  'context.max': {
-    label: 'Largest context window', control: zeroMeans('automatic', contextWindow),
-    help: '0 means automatic: up to 65,536 tokens, and more for a prompt that needs it and fits into the free VRAM.',
   },
   'schedule.aliases': {
     label: 'Model aliases', control: plainText, entry: { noun: 'alias', key: 'Alias', value: 'Models' },
@@ -96,12 +92,6 @@ const advanced = {
     label: 'Node weights', control: number('', { step: 'any' }), entry: { noun: 'weight', key: 'Node', value: 'Weight' },
   },
   'schedule.affinity': { label: 'Session affinity', control: onOff },
-  'context.enabled': { label: 'Grow context windows automatically', control: onOff },
-  'context.models': {
-    label: 'Largest context window per model', control: contextWindow,
-    entry: { noun: 'context limit', key: 'Model', value: 'Largest context window' },
-    help: 'This replaces the largest context window for one model. With 0, its context window never grows.',
-  },
   'gateway.queue.max': { label: 'Longest queue', control: number('requests') },
   'gateway.queue.wait': { label: 'Longest wait in the queue', control: zeroMeans('no limit', duration) },
   'gateway.resume.attempts': { label: 'Mid-stream failovers per response', control: zeroMeans('off', number()) },

@@ -46,29 +46,11 @@ export function spillSentence(spills) {
 }
 
 /**
- * Returns the cause and the remedy if the node has chosen the window itself.
- * @param {number} tokens the loaded window
- * @param {import('./hardware.js').Overgrown} overgrown
- * @returns {[string, string]}
- */
-function explainGrowth(tokens, { fits, has_own_max: hasOwnMax }) {
-  const cause = `OllamaMax raised its context window to ${tokens.toLocaleString('en')} tokens for a long prompt, and that does not fit in VRAM.`;
-  const lower = hasOwnMax
-    ? `lower its entry in \`context.models\`, which replaces \`context.max\`, to ${fits}`
-    : `run \`ollamamax config set context.max ${fits}\``;
-  const scope = hasOwnMax ? '' : ', for all models and nodes';
-  const remedy = `To keep the model on the GPU, ${lower} and unload the model. Longer prompts are then truncated${scope}.`;
-  return [cause, `The window shrinks again when prompts no longer need it. ${remedy}`];
-}
-
-/**
  * Returns the cause and the remedy. The figures are those of now, and not of the moment when the model was loaded.
  * @param {Spill} spill
  * @returns {[string, string]}
  */
 function explain({ node, model }) {
-  if (model.overgrown) return explainGrowth(model.context_length ?? 0, model.overgrown);
-
   const vram = node.room?.fast;
   if (!vram?.total || !vram.free) {
     return ['The size of the VRAM is unknown. Either the model did not fit, or num_gpu limits its layers on the GPU.',
