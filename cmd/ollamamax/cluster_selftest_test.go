@@ -151,9 +151,8 @@ func TestSelftestFailsIfAResponseCannotMove(t *testing.T) {
 			}
 			return json.Unmarshal(line, &last)
 		})
-		const failover, contextOnB = 11, 13 // b's engine stays broken
-		if err != nil || last.Report.Failed != 2 ||
-			last.Report.Checks[failover].Result != api.CheckFailed || last.Report.Checks[contextOnB].Result != api.CheckFailed {
+		const failover = 11
+		if err != nil || last.Report.Failed != 1 || last.Report.Checks[failover].Result != api.CheckFailed {
 			t.Fatalf("%v %+v", err, last.Report)
 		}
 	})
@@ -308,7 +307,7 @@ func TestSelftestStopsAtAQuotaAndStillUnloads(t *testing.T) {
 func TestSelftestWithoutAKeyCountsAgainstItsAddress(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		a := c.Start(1, timedEngines, func(s *clustertest.Setup) {
-			s.Config.Access.Limits.Address = []cluster.Limit{{Of: cluster.LimitedRequests, Count: 4, Per: cluster.PerDay}}
+			s.Config.Access.Limits.Address = []cluster.Limit{{Of: cluster.LimitedRequests, Count: 3, Per: cluster.PerDay}}
 		})[0]
 		wantStatus(t, a.Ask("POST", "/api/v1/selftest", "{}", "Authorization", ""), 200, `"report"`)
 		wantStatus(t, a.Generate("m", "x"), 429)

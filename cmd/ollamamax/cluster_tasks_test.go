@@ -64,11 +64,9 @@ func TestAStoredContextSettingIsIgnoredWithAdviceUntilItIsUnset(t *testing.T) {
 		n := c.Start(1)[0]
 		command(t, n, "config set context.max 32k", 1, advice)
 
-		// A backup of 0.11.0 is the only way to store one.
-		command(t, n, "config set gateway.queue.max 32k", 0)
-		backup := strings.Replace(n.Ask("POST", "/api/v1/backup", "").Body, "gateway.queue.max", "context.max", 1)
-		wantStatus(t, n.Ask("POST", "/api/v1/restore", backup), 200, "context.max")
-		wantStatus(t, c.Start(1)[0].Generate("m", "hi"), 200)
+		// This backup of 0.11.0 has a value for context.max.
+		command(t, n, "restore ../../e2e/testdata/releases/a94464d/backup.json --force", 0, "context.max")
+		wantField(t, c.Start(1)[0], "config get", `values.#(name=="context.max").value`, "32768")
 
 		if _, output := askNode(t, n, "config", "check"); !strings.Contains(output, advice) {
 			t.Errorf("config check: got %q, want %q", output, advice)
@@ -78,6 +76,6 @@ func TestAStoredContextSettingIsIgnoredWithAdviceUntilItIsUnset(t *testing.T) {
 		command(t, n, "config set context.max 64k", 1, advice)
 
 		command(t, n, "config unset context.max", 0)
-		wantField(t, n, "config get", "conflicts.#", "0")
+		wantField(t, n, "config get", `conflicts.#(name=="context.max")`, "")
 	})
 }

@@ -62,7 +62,7 @@ func (t Truncation) cause() cluster.Cause {
 		return cluster.CauseClientsNumCtx
 	case hasMet(roomiest.Model.OwnContext):
 		return cluster.CauseModelsNumCtx
-	case !roomiest.Engine.Can().Stores:
+	case largest < 0 || !roomiest.Engine.Can().Stores:
 		// The remaining limits are those of an Ollama.
 		return cluster.CauseOther
 	case roomiest.Engine.PredatesFitting():
