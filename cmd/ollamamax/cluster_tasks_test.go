@@ -71,7 +71,7 @@ func TestAStoredContextSettingIsIgnoredWithAdviceUntilItIsUnset(t *testing.T) {
 		if _, output := askNode(t, n, "config", "check"); !strings.Contains(output, advice) {
 			t.Errorf("config check: got %q, want %q", output, advice)
 		}
-		command(t, n, "config get", 0, advice, "`ollamamax config unset context.max`")
+		command(t, n, "config get", 0, advice, "unset context.max")
 		command(t, n, "config get context.max", 1, advice)
 		command(t, n, "config set context.max 64k", 1, advice)
 

@@ -88,7 +88,7 @@ func printGains(w io.Writer, gains *api.WeeklyGains) {
 
 	total := gains.Total
 	fmt.Fprintln(w, "\nIn the last 7 days:")
-	fmt.Fprintln(w, "  Prompts read whole that exceeded Ollama's default context window:", total.LongPrompts)
+	fmt.Fprintln(w, "  Long prompts that were saved from truncation:", total.LongPrompts)
 	if total.SavedTokens > 0 {
 		fmt.Fprintln(w, "  Prompt tokens that Ollama alone would have processed again:", total.SavedTokens)
 	}

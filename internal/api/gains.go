@@ -11,7 +11,7 @@ const (
 
 // Gains counts the finished responses that have gained something over Ollama alone. One response may count in several fields.
 type Gains struct {
-	LongPrompts int64 `json:"long_prompts"` // the prompt exceeded Ollama's default context window, and was not truncated
+	LongPrompts int64 `json:"long_prompts"` // the prompt did not fit a window, and was read whole on another node or after a reload
 	Failovers   int64 `json:"failovers"`    // the response was resumed, or the request retried, after a failure
 	OtherNodes  int64 `json:"other_nodes"`  // another node than the entry node has served the request
 	// SavedTokens counts tokens instead: those of the prompts that came from a checkpoint, and that Ollama alone would have processed

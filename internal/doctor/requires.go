@@ -10,19 +10,23 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/plaintext"
 )
 
-// warnIfOutdated returns a warning for an Ollama that is older than the oldest supported one. It has no remedy, so that it takes one line.
+// warnIfOutdated returns a warning for an Ollama that is older than the recommended one. It has no remedy, so that it takes one line.
 func warnIfOutdated(t cluster.Target) []Finding {
 	// A fallback provider's software is not the user's to update.
-	if !t.Engine.IsOutdated() || t.IsFallback() {
+	if !t.Engine.PredatesFitting() || t.IsFallback() {
 		return nil
 	}
 
-	what := fmt.Sprintf("Ollama %s is no longer supported, so some features may not work. Update it to %s or later",
-		t.Engine.OllamaRelease(), cluster.OldestOllama)
+	format := "Ollama %s truncates long prompts at a fixed context length. " +
+		"Update it to %s or later, which takes the largest context window that fits"
+	if t.Engine.IsOutdated() {
+		format = "Ollama %s is no longer supported, so some features may not work. Update it to %s or later"
+	}
+	what := fmt.Sprintf(format, t.Engine.OllamaRelease(), cluster.RecommendedOllama)
 	return []Finding{{Where: t.Name(), What: what, Warning: true, Topic: TopicOutdated}}
 }
 
-// OutdatedOllamaNote returns what `ollamamax install` says if its node's Ollama is older than the oldest supported one, or else "".
+// OutdatedOllamaNote returns what `ollamamax install` says if its node's Ollama is older than the recommended one, or else "".
 func OutdatedOllamaNote(n *cluster.Node) (note string) {
 	for _, f := range warnIfOutdated(n.Main()) {
 		note += f.Where + ": " + f.What + ".\n"

@@ -10,7 +10,9 @@ import (
 )
 
 func TestOnlyAnOutdatedOllamaGetsAWarningOfOneLine(t *testing.T) {
-	const advice = " is no longer supported, so some features may not work. Update it to 0.40 or later."
+	const advice = " is no longer supported, so some features may not work. Update it to 0.41 or later."
+	const hint = " truncates long prompts at a fixed context length. " +
+		"Update it to 0.41 or later, which takes the largest context window that fits."
 	for _, tc := range []struct {
 		kind          cluster.EngineKind
 		version, want string
@@ -18,8 +20,10 @@ func TestOnlyAnOutdatedOllamaGetsAWarningOfOneLine(t *testing.T) {
 		{cluster.Ollama, "0.33.0", "WARN  nas: Ollama 0.33.0" + advice},
 		{cluster.Ollama, "0.9.6", "WARN  nas: Ollama 0.9.6" + advice},
 		{cluster.Ollama, "0.39.9-rc1", "WARN  nas: Ollama 0.39.9" + advice},
-		{cluster.Ollama, "0.40.0-rc1", ""},
-		{cluster.Ollama, "0.40.0", ""},
+		{cluster.Ollama, "0.40.0-rc1", "WARN  nas: Ollama 0.40.0" + hint},
+		{cluster.Ollama, "0.40.26", "WARN  nas: Ollama 0.40.26" + hint},
+		{cluster.Ollama, "0.41.0-rc1", ""},
+		{cluster.Ollama, "0.41.2", ""},
 		{cluster.Ollama, "1.0.0", ""},
 		{cluster.Ollama, "0.0.0", ""},
 		{cluster.Ollama, "", ""},

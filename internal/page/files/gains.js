@@ -52,8 +52,8 @@ const all = [
     name: 'long_prompts',
     drawing: () => [s('path', { class: 'limit', 'stroke-dasharray': '2 3.5', d: 'M32 9v39' }), bar('without', 9, 16, 20), bar('with', 9, 32, 38)],
     labels: ['long prompts', 'long prompt was kept whole', 'long prompts were kept whole'],
-    tooltip: 'These prompts exceeded Ollama’s default context window, and were not truncated.',
-    promise: 'A long prompt gets a larger context window instead of being truncated.',
+    tooltip: 'These prompts did not fit a context window, and were read whole on another node or after a reload.',
+    promise: 'A prompt that does not fit gets a larger context window, if another node or a reload has room for it.',
   },
   {
     name: 'saved_tokens',

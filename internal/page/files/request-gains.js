@@ -4,7 +4,7 @@ import { h } from './parts.js';
 
 /** The title of each gain, by its name in the API. */
 export const gainTitles = new Map([
-  ['long_prompts', "Prompts read whole that exceeded Ollama's default context window"],
+  ['long_prompts', 'Long prompts that were saved from truncation'],
   ['saved_tokens', 'Requests that reused a part of their prompt which Ollama alone would have processed again'],
   ['failovers', 'Responses that survived a failure'],
   ['other_nodes', 'Requests that another node served'],
