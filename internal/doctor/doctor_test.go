@@ -18,7 +18,7 @@ func TestTheDoctorFindsFaultsAndLeavesHealthyMachinesAlone(t *testing.T) {
 	healthy := func(name string) *cluster.Node {
 		return &cluster.Node{
 			ID: cluster.NodeID(name), Name: name, Condition: cluster.Alive, State: cluster.Active, P2PAddrs: []string{"/ip4/192.0.2.1/tcp/11436/p2p/x"},
-			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
+			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.41.2", Condition: cluster.EngineReady},
 			Loaded: []cluster.Loaded{{Name: "m", VRAM: 5 << 30}}, DiskFree: 100 << 30, GPUs: []string{"NVIDIA"},
 		}
 	}

@@ -17,7 +17,7 @@ func pcWith(gpu cluster.Accelerator, vram int64) *cluster.Node {
 	}
 	return &cluster.Node{
 		ID: "pc", Name: "pc", Condition: cluster.Alive, State: cluster.Active,
-		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.40.4", Condition: cluster.EngineReady},
+		Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Version: "0.41.2", Condition: cluster.EngineReady},
 		Loaded: []cluster.Loaded{{Name: "m", Size: 10e9, VRAM: vram}},
 		GPUs:   []string{gpu.Maker}, Accelerators: []cluster.Accelerator{gpu}, Room: room,
 	}

@@ -16,7 +16,7 @@ func labReport(size, careless int) string {
 	var network api.Network
 	for i := range size {
 		n := &cluster.Node{ID: cluster.NodeID(fmt.Sprint(i)), Name: fmt.Sprint("pc-", i), Condition: cluster.Alive, State: cluster.Active}
-		n.Engine = &cluster.Engine{Kind: "ollama", Abilities: abilitytest.Of("ollama"), Version: "0.40.4", Condition: cluster.EngineReady}
+		n.Engine = &cluster.Engine{Kind: "ollama", Abilities: abilitytest.Of("ollama"), Version: "0.41.2", Condition: cluster.EngineReady}
 		if i < careless {
 			n.Blobs = []cluster.Blob{{State: cluster.BlobLocked}}
 			network.Exposed = append(network.Exposed, api.ExposedEngine{Node: n.Name, Address: fmt.Sprintf("10.0.0.%d:11434", i)})

@@ -124,7 +124,7 @@ func respond(conn net.Conn, as program, status api.Status) {
 		return
 	}
 
-	body := []byte(`{"version":"0.40.4"}`)
+	body := []byte(`{"version":"0.41.2"}`)
 	if as == ourNode && request.URL.Path == "/api/v1/cluster/status" {
 		body, _ = json.Marshal(status)
 	}

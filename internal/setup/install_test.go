@@ -12,7 +12,7 @@ import (
 )
 
 func TestInstallSucceedsBesideAnOutdatedOllamaAndNamesItOnce(t *testing.T) {
-	for version, want := range map[string]int{"0.33.0": 1, "0.40.0": 0} {
+	for version, want := range map[string]int{"0.33.0": 1, "0.40.0": 1, "0.41.0": 0} {
 		synctest.Test(t, func(t *testing.T) {
 			pc := newFakePC(t, "linux", asUnit)
 			pc.engine = &cluster.Engine{

@@ -45,7 +45,7 @@ func TestTakePortSaysWhatIsInItsWay(t *testing.T) {
 						w.Header().Set("X-Ollamamax-Node", "pc")
 					}
 					if program != "other" {
-						fmt.Fprint(w, `{"version":"0.40.4"}`)
+						fmt.Fprint(w, `{"version":"0.41.2"}`)
 					}
 				})}
 				go func() { _ = server.Serve(listener) }()
