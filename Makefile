@@ -50,7 +50,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 
 .PHONY: demo help build lint clean
-.PHONY: figures race-commands storm home days real-days parity sequences workloads chaos fuzz field windows bench idle
+.PHONY: figures race-commands storm home days real-days parity newest-ollama conformance sequences workloads chaos fuzz field windows bench idle
 .PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-systems
 
 include tools/tiers.mk
@@ -102,6 +102,15 @@ parity: engine                ## SEEDS=100 random days of requests and of comman
 	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
 	  ./e2e/parity -v $(if $(LOGS),-logs) $(if $(GPU),-gpu) \
 	  -first $(or $(SEED),$(FIRST),1) -seeds $(if $(SEED),1,$(or $(SEEDS),100)) $(if $(STEPS),-steps $(STEPS) -replays 0)
+
+# OLLAMA=0.40.4 builds another release. Each of the two tests runs, even if the other fails.
+NEWEST := $(CURDIR)/.cache/newest-ollama
+newest-ollama: engine         ## builds the newest Ollama in the Go proxy, and runs e2e/conformance and SEEDS=10 days of the parity against it
+	tools/newest-ollama.sh $(NEWEST) $(OLLAMA)
+	$(STEPS_IN_TURN) -k conformance parity PARTS='$(PARTS) OLLAMAMAX_ENGINE=$(NEWEST)' SEEDS=$(or $(SEEDS),10)
+
+conformance: engine           ## checks the facts about Ollama that a node relies on, against the fake engine and the real one
+	OLLAMAMAX_TIERS=parity $(PARTS) $(PLAIN) $(TEST) -count=1 -v $(OWN_NETWORK) ./e2e/conformance
 
 # SEED=7 prints the tokens of each request of one seed, LOGS=1 the logs, and OLLAMAMAX_BINARY tests another build.
 # RECORDED=1 keeps the plays of Ollama alone in .cache/sequences, and uses them again. MORNINGS=codex/hybrid chooses mornings, and

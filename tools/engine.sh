@@ -84,7 +84,7 @@ make_ollama() {
 	fi
 	debian_part $suite llama.cpp fetch_llama_cpp lib/ollama/ggml-rpc-server "$suite $(cat tools/apt.sh)"
 	[[ -e $engine/lib/ollama/llama-server ]] || return 0
-	part ollama build_ollama bin/ollama "$(cat tools/ollama/go.mod tools/ollama/go.sum)"
+	part ollama build_ollama bin/ollama "$(cat tools/ollama/*)"
 }
 
 can_build() {
@@ -96,10 +96,7 @@ build_ollama() {
 	local number
 	number=$(go list -C tools/ollama -m -f '{{.Version}}' github.com/ollama/ollama)
 	say "building ollama $number (a minute or two)"
-	# Its C code is SQLite and bindings, which compute nothing for a model. Optimizing them would take longer than all the rest.
-	# It uses nothing of the C++ library, which the tests' small Debian lacks.
-	CGO_ENABLED=1 CGO_CFLAGS=-O0 CGO_LDFLAGS=-Wl,--as-needed go build -C tools/ollama -ldflags "-s -w -X github.com/ollama/ollama/version.Version=${number#v}" \
-		-o "$work/ollama" github.com/ollama/ollama || fail "ollama $number did not build (above)"
+	tools/ollama/build.sh tools/ollama "$work/ollama" || fail "ollama $number did not build (above)"
 	mv "$work/ollama" "$engine/bin/ollama"
 	version="ollama ${number#v}, built"
 }

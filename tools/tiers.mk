@@ -69,7 +69,7 @@ short-compile:
 
 run-short:
 	@echo '== Testing the packages'
-	@OLLAMAMAX_TIERS=short $(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(COMMANDS) $(LONGEST) $(PACKAGES) ./e2e/parity/...
+	@OLLAMAMAX_TIERS=short $(PLAIN) $(REPORT) $(SIMULATED) -p 4 $(COMMANDS) $(LONGEST) $(PACKAGES) ./e2e/parity/... ./e2e/conformance
 	@echo '== Testing the program with a real Ollama'
 	@OLLAMAMAX_TIERS=short $(END_TO_END) $(OWN_NETWORK) ./e2e
 
@@ -118,6 +118,7 @@ prepare-parity: .cache/bin/testreport engine
 run-parity:
 	@echo '== Comparing with Ollama alone'
 	@OLLAMAMAX_TIERS=parity $(END_TO_END) ./e2e/parity
+	@OLLAMAMAX_TIERS=parity $(END_TO_END) $(OWN_NETWORK) ./e2e/conformance
 	@OLLAMAMAX_TIERS=parity $(END_TO_END) $(OWN_NETWORK) ./e2e/checkpoints
 
 prepare-tools: .cache/bin/testreport

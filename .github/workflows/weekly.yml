@@ -12,6 +12,11 @@ permissions:
 jobs:
   newest-ollama:
     uses: ./.github/workflows/debian.yml
+    with: {target: newest-ollama}
+
+  # The official binary comes with Ollama's own build of llama.cpp.
+  official-ollama:
+    uses: ./.github/workflows/debian.yml
     with: {target: compatibility}
 
   race-commands:
