@@ -24,11 +24,13 @@ var responseFacts = []fact{
 	}},
 	{"a dead runner ends a chat with an error", allReleases, machine{vramMiB: 8192}, failsWith("/api/chat", `\n\{"error":".+"\}\n$`)},
 	{
-		"a dead runner ends a chat completion with an error and [DONE]", since041, machine{vramMiB: 8192},
+		"a dead runner ends a chat completion with an error and [DONE]", since041,
+		machine{vramMiB: 8192},
 		failsWith("/v1/chat/completions", `data: \{"error":\{.+\}\n\ndata: \[DONE\]\n\n$`),
 	},
 	{
-		"a dead runner ends a chat completion with an empty chunk", before041, machine{vramMiB: 8192},
+		"a dead runner ends a chat completion with an empty chunk", before041,
+		machine{vramMiB: 8192},
 		failsWith("/v1/chat/completions", `"model":"",.+\n\n$`),
 	},
 	{"a dead runner ends a message with an error", since041, machine{vramMiB: 8192}, failsWith("/v1/messages", `event: error\n.+\n\n$`)},

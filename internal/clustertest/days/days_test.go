@@ -1,9 +1,8 @@
 // Package days_test compares what a household waits through a node with what it waits with Ollama alone. A seed draws a PC, its models
 // and the household's habits. Three days of them are played on each side, with the fake engine and in virtual time.
 //
-// The wait is the sum of the requests of people and of their titles, and of each script's duration. Ollama alone gets an
-// OLLAMA_CONTEXT_LENGTH that holds every prompt, as if its owner had known them in advance. That puts the node at a
-// disadvantage. But one window for all models can also make Ollama alone spill, which lowers the mean, so read the tail and each habit too.
+// The wait is the sum of the requests of people and of their titles, and of each script's duration. Ollama has its default settings on
+// both sides. A household in which the node has saved a prompt from truncation is counted apart, because reading more takes longer.
 //
 // In a fifth of the households, a second node is the entry for the last session of each activity.
 //
@@ -35,11 +34,8 @@ func TestAHouseholdNeverWaitsMuchLongerThanWithOllamaAlone(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := compare(t, drawHousehold(seed, basic), io.Discard)
 			t.Log(r)
-			for _, g := range gates {
-				if got := g.ratio(r); g.limits.worst > 0 && got > g.limits.worst {
-					t.Errorf("%s: got %.2f times the wait with Ollama alone, want at most %.2f; `make days KIND=basic SEED=%d` replays it",
-						g.name, got, g.limits.worst, seed)
-				}
+			for _, miss := range missedGates([]*result{r}) {
+				t.Errorf("%s; `make days KIND=basic SEED=%d` replays it", miss, seed)
 			}
 		})
 	}
@@ -62,24 +58,26 @@ func TestManySeeds(t *testing.T) {
 		fmt.Println(r)
 	}
 	printSummary(os.Stdout, results)
-	fmt.Printf("\nThe means, percentiles and counts are only measurements, unless %d or more basic households are played.\n", enoughHouseholds)
+	fmt.Printf("\nThe means, percentiles and counts are only measurements, unless %d or more households are judged.\n", enoughHouseholds)
 	for _, miss := range missedGates(results) {
 		t.Error(miss)
 	}
 }
 
-func TestAMeanIsJudgedOnlyInEnoughHouseholds(t *testing.T) {
+func TestTheGatesJudgeEnoughHouseholdsThatTheNodeHasNotHelped(t *testing.T) {
 	for name, tc := range map[string]struct {
 		households int
-		percent    time.Duration // of the wait with Ollama alone, on the first day
+		percent    time.Duration // of the wait with Ollama alone
+		saved      int
 		want       int
 	}{
-		"no loss":                        {enoughHouseholds, 100, 0},
-		"a small loss everywhere":        {enoughHouseholds, 110, 1},
-		"a small loss in few households": {enoughHouseholds - 1, 110, 0},
-		"a large loss in one household":  {1, 200, 1},
+		"no loss":                         {enoughHouseholds, 100, 0, 0},
+		"a small loss everywhere":         {enoughHouseholds, 103, 0, 1},
+		"a small loss in few households":  {enoughHouseholds - 1, 103, 0, 0},
+		"a large loss in one household":   {1, 116, 0, 1},
+		"a large loss for a saved prompt": {1, 200, 1, 0},
 	} {
-		r := &result{Kind: basic}
+		r := &result{Kind: basic, Saved: tc.saved}
 		r.Alone[0].ByHabit = map[habit]time.Duration{allHabits[0]: 100 * time.Second}
 		r.Node[0].ByHabit = map[habit]time.Duration{allHabits[0]: tc.percent * time.Second}
 		if got := missedGates(slices.Repeat([]*result{r}, tc.households)); len(got) != tc.want {
@@ -94,28 +92,29 @@ type result struct {
 	Kind  kind       `json:"kind"`
 	Node  [days]cost `json:"node"`
 	Alone [days]cost `json:"alone"`
+	Saved int        `json:"saved"` // prompts of which the model has read more through the node
 }
 
 func (r *result) String() string {
 	node := sumOf(r.Node[:])
 	alone := sumOf(r.Alone[:])
-	return fmt.Sprintf("seed %d (%s): first day %.2f, later days %.2f, %d loads against %d, %d truncated",
-		r.Seed, r.Kind, firstDay.ratio(r), laterDays.ratio(r), node.Loads, alone.Loads, node.Truncated)
+	return fmt.Sprintf("seed %d (%s): %.3f times the wait, %d loads against %d, %d truncated against %d, %d saved",
+		r.Seed, r.Kind, allDays.ratio(r), node.Loads, alone.Loads, node.Truncated, alone.Truncated, r.Saved)
 }
 
-// compare plays a household's days on both sides, and writes their requests and loads to trace. A request that fails fails the test.
+// compare plays a household's days on both sides, and writes their requests and loads to trace. A request that fails fails the test,
+// and so does one of which the model reads less through the node.
 func compare(t *testing.T, h *household, trace io.Writer) *result {
-	r := &result{Seed: h.seed, Kind: h.kind}
-	for i, window := range h.windowsByHand() {
-		costs := playAlone(t, h, window, trace)
-		if i == 0 || sumOf(costs[:]).Wait < sumOf(r.Alone[:]).Wait {
-			r.Alone = costs
+	r := &result{Seed: h.seed, Kind: h.kind, Alone: playAlone(t, h, trace), Node: playThroughNode(t, h, trace)}
+	for day := range days {
+		for id, alone := range r.Alone[day].read {
+			switch node := r.Node[day].read[id]; {
+			case node > alone:
+				r.Saved++
+			case node < alone:
+				t.Errorf("day %d, %v: the model has read %d tokens through the node, want at least the %d of Ollama alone", day+1, id, node, alone)
+			}
 		}
 	}
-	if truncated := sumOf(r.Alone[:]).Truncated; truncated > 0 {
-		t.Errorf("Ollama alone has truncated %d prompts, want a window that holds them all", truncated)
-	}
-
-	r.Node = playThroughNode(t, h, trace)
 	return r
 }

@@ -13,6 +13,8 @@ const (
 	desktopVRAM = 512 << 20
 	// tokensPerWord is the number of real tokens for which one generated token stands. That saves CPU time.
 	tokensPerWord = 16
+	// leastWindow is the number of tokens below which Ollama does not go.
+	leastWindow = 4096
 )
 
 const (
@@ -35,7 +37,7 @@ type household struct {
 	seed    uint64
 	kind    kind
 	vramGiB int64
-	slots   int
+	slots   int // OLLAMA_NUM_PARALLEL, or 0
 	models  []enginetest.Model
 	days    [days][]activity
 
@@ -50,7 +52,7 @@ func drawHousehold(seed uint64, k kind) *household {
 	d := newDice(seed, 1)
 	kindDice := newDice(seed, 2)
 
-	h := &household{seed: seed, kind: k, slots: 1, vramGiB: pick[int64](d, 6, 8, 8, 12, 12, 16, 24)}
+	h := &household{seed: seed, kind: k, vramGiB: pick[int64](d, 6, 8, 8, 12, 12, 16, 24)}
 	if k == severalSlots {
 		h.slots = pick(kindDice, 2, 4)
 	}
@@ -79,11 +81,11 @@ func (h *household) drawModels(d dice) {
 		}}
 	}
 
-	// People choose a model that takes a good part of their GPU, and fits with Ollama's default window.
+	// People choose a model that takes a good part of their GPU, and fits with Ollama's least window.
 	drawLarge := func(name string) enginetest.Model {
 		for {
 			m := newModel(name, pick(d, catalog...))
-			if m.Size >= h.vramGiB<<30/4 && h.largestWindow(m) >= defaultWindow(h.vramGiB) {
+			if m.Size >= h.vramGiB<<30/4 && h.largestWindow(m) >= leastWindow {
 				return m
 			}
 		}
@@ -123,20 +125,12 @@ func (h *household) modelsOf(sessions []session) []enginetest.Model {
 	})
 }
 
-// defaultWindow returns the context window that Ollama chooses for a GPU of less than 47 GiB.
-func defaultWindow(vramGiB int64) int {
-	if vramGiB >= 23 {
-		return 32768
-	}
-	return 4096
-}
-
 // largestWindow returns the largest context window with which a model fits on the GPU by itself.
 func (h *household) largestWindow(m enginetest.Model) int {
 	// The driver and llama.cpp take 1,280 MiB, and the rest is a margin.
 	const reserved = 1440 << 20
 	room := h.vramGiB<<30 - desktopVRAM - reserved - m.Size - m.Size/100
-	perToken := (m.PerToken + m.PerToken/128) * int64(h.slots)
+	perToken := (m.PerToken + m.PerToken/128) * int64(max(h.slots, 1))
 	return min(int(room/perToken), 65536) / 1024 * 1024
 }
 
@@ -150,22 +144,6 @@ func (h *household) neededWindow() int {
 		}
 	}
 	return longest + template
-}
-
-// windowsByHand returns the values of OLLAMA_CONTEXT_LENGTH that an owner would try who knows every prompt in advance.
-func (h *household) windowsByHand() []int {
-	needed := h.neededWindow()
-	windows := []int{defaultWindow(h.vramGiB)}
-	if needed > windows[0] {
-		windows = []int{(needed + 1023) / 1024 * 1024, powerOfTwoAbove(needed)}
-	}
-
-	// The clients' own window saves the reloads between their requests and the others.
-	if h.numCtx >= needed {
-		windows = append(windows, h.numCtx)
-	}
-	slices.Sort(windows)
-	return slices.Compact(windows)
 }
 
 func sum(numbers []int) (total int) {

@@ -10,7 +10,7 @@ import (
 type kind string
 
 const (
-	// basic has one NVIDIA GPU and one slot. Its clients use Ollama's own API, and set no options.
+	// basic has one NVIDIA GPU and an Ollama without settings. Its clients use Ollama's own API, and set no options.
 	basic         kind = "basic"
 	unknownVRAM   kind = "unknown-vram"
 	unifiedMemory kind = "unified-memory"

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"regexp"
+	"strconv"
 	"strings"
 	"sync"
 	"testing"
@@ -21,6 +23,8 @@ type cost struct {
 	Loads     int64                   `json:"loads"`
 	Timeouts  int64                   `json:"timeouts"`
 	Truncated int64                   `json:"truncated"`
+
+	read map[string]int // the tokens that the model has read of each prompt, by request.String
 }
 
 func sumOf(costs []cost) cost {
@@ -73,7 +77,7 @@ func play(t *testing.T, h *household, s side, trace io.Writer) (costs [days]cost
 }
 
 func (p *player) playDay(activities []activity) cost {
-	p.today = cost{ByHabit: map[habit]time.Duration{}}
+	p.today = cost{ByHabit: map[habit]time.Duration{}, read: map[string]int{}}
 	loadsBefore, truncatedBefore := p.engineCounts()
 	for _, a := range activities {
 		p.playActivity(a)
@@ -81,8 +85,7 @@ func (p *player) playDay(activities []activity) cost {
 
 	loads, truncated := p.engineCounts()
 	p.today.Loads = loads - loadsBefore
-	// A node may drop messages itself, and an engine may truncate a prompt without the node noticing.
-	p.today.Truncated = max(p.today.Truncated, truncated-truncatedBefore)
+	p.today.Truncated = truncated - truncatedBefore
 	return p.today
 }
 
@@ -174,9 +177,16 @@ type attempt struct {
 	timedOut bool
 }
 
-func (a attempt) isTruncated() bool {
-	const header = "X-Ollamamax-Cut"
-	return a.Header.Get(header) != "" || a.Trailer.Get(header) != ""
+var promptCount = regexp.MustCompile(`"(?:prompt_eval_count|prompt_tokens)":(\d+)`)
+
+// promptTokens returns the tokens that the model has read, or 0 if the response is incomplete.
+func (a attempt) promptTokens() int {
+	match := promptCount.FindStringSubmatch(a.Body)
+	if match == nil {
+		return 0
+	}
+	tokens, _ := strconv.Atoi(match[1]) // the pattern has matched digits
+	return tokens
 }
 
 func (p *player) send(c call, timeout time.Duration) attempt {
@@ -193,13 +203,15 @@ func (p *player) record(of habit, s session, r request, a attempt) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 
+	read := a.promptTokens()
+	p.today.read[r.String()] = read
+
 	remark := ""
 	if a.timedOut {
 		p.today.Timeouts++
 		remark = ", timed out"
-	} else if a.isTruncated() {
-		p.today.Truncated++
-		remark = ", truncated"
+	} else if read < sum(r.messages) {
+		remark = fmt.Sprint(", truncated to ", read)
 	}
 
 	if !s.isScript() {

@@ -82,8 +82,8 @@ type realPC struct {
 // starting lets one PC start at a time, because Ollama gives up on a GPU that it cannot discover in time.
 var starting sync.Mutex
 
-// startRealPC starts Ollama alone with a window, or with a node if the window is 0. Each PC needs its own number.
-func startRealPC(t *testing.T, installed string, number int, h *household, window int) *realPC {
+// startRealPC starts Ollama with its default settings, alone or with a node. Each PC needs its own number.
+func startRealPC(t *testing.T, installed string, number int, h *household, hasNode bool) *realPC {
 	starting.Lock()
 	defer starting.Unlock()
 
@@ -95,17 +95,13 @@ func startRealPC(t *testing.T, installed string, number int, h *household, windo
 		pc.addModel(m)
 	}
 
-	settings := []string{"OLLAMA_HOST=" + engine.Host}
-	if window > 0 {
-		settings = append(settings, fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", window))
-	}
-	nodeArguments := pc.boot(installed, h.vramGiB, settings)
+	nodeArguments := pc.boot(installed, h.vramGiB, []string{"OLLAMA_HOST=" + engine.Host})
 	pc.await("/api/tags")
 	if !bytes.Contains(pc.read("pc-ollama.log"), []byte("Simulated GPU")) {
 		t.Fatalf("Ollama has not found the simulated GPU:\n%s", pc.read("pc-ollama.log"))
 	}
 
-	if window == 0 {
+	if hasNode {
 		fmt.Fprintf(nodeArguments, "--name pc --engine-url %s --listen %s:11435 --p2p-listen /ip4/%[2]s/tcp/11436\n", engine, host)
 		pc.clientsURL = "http://" + host + ":11435"
 		pc.await("/readyz")

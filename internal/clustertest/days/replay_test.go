@@ -36,7 +36,7 @@ const (
 type replay struct {
 	name      string
 	household *household
-	window    int // of Ollama alone; 0 means that the day goes through a node
+	hasNode   bool
 	loadCounts
 }
 
@@ -51,8 +51,8 @@ func TestTheFakeLoadsAsOftenAsARealOllama(t *testing.T) {
 		h.hasLaptop = false
 		h.cutIdleTime()
 		h.limitWork(t)
-		alone = append(alone, &replay{name: fmt.Sprint(h.seed, "-alone"), household: h, window: h.windowsByHand()[0]})
-		throughNode = append(throughNode, &replay{name: fmt.Sprint(h.seed, "-node"), household: h})
+		alone = append(alone, &replay{name: fmt.Sprint(h.seed, "-alone"), household: h})
+		throughNode = append(throughNode, &replay{name: fmt.Sprint(h.seed, "-node"), household: h, hasNode: true})
 	}
 	playAll(t, append(alone, throughNode...))
 
@@ -83,7 +83,7 @@ func playAll(t *testing.T, all []*replay) {
 			running <- struct{}{}
 			defer func() { <-running }()
 			t.Run(r.name+"-real", func(t *testing.T) {
-				pc := startRealPC(t, installed, i, r.household, r.window)
+				pc := startRealPC(t, installed, i, r.household, r.hasNode)
 				r.real = newPlayer(t, r.household, pc, traceFile(t)).playDay(r.household.days[0]).Loads
 			})
 		})
@@ -92,10 +92,10 @@ func playAll(t *testing.T, all []*replay) {
 }
 
 func (r *replay) playFake(t *testing.T, trace io.Writer) (loads int64) {
-	if r.window > 0 {
-		return playAlone(t, r.household, r.window, trace)[0].Loads
+	if r.hasNode {
+		return playThroughNode(t, r.household, trace)[0].Loads
 	}
-	return playThroughNode(t, r.household, trace)[0].Loads
+	return playAlone(t, r.household, trace)[0].Loads
 }
 
 func traceFile(t *testing.T) io.Writer {
@@ -148,7 +148,7 @@ func (h *household) cutIdleTime() {
 func (h *household) limitWork(t *testing.T) {
 	const mostHalvings = 5
 	for range mostHalvings {
-		if playAlone(t, h, h.windowsByHand()[0], io.Discard)[0].Wait <= 10*time.Minute {
+		if playAlone(t, h, io.Discard)[0].Wait <= 10*time.Minute {
 			return
 		}
 

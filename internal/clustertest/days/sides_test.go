@@ -37,10 +37,10 @@ type ollama interface {
 	TakeVRAM(bytes int64)
 }
 
-func playAlone(t *testing.T, h *household, window int, trace io.Writer) (costs [days]cost) {
-	fmt.Fprintf(trace, "== Ollama alone, with %d GiB and a window of %d\n", h.vramGiB, window)
+func playAlone(t *testing.T, h *household, trace io.Writer) (costs [days]cost) {
+	fmt.Fprintf(trace, "== Ollama alone, with %d GiB\n", h.vramGiB)
 	synctest.Test(t, func(t *testing.T) {
-		costs = play(t, h, ollamaAlone{enginetest.New(h.engineConfig(window))}, trace)
+		costs = play(t, h, ollamaAlone{enginetest.New(h.engineConfig())}, trace)
 	})
 	return costs
 }
@@ -67,9 +67,9 @@ func playThroughNode(t *testing.T, h *household, trace io.Writer) (costs [days]c
 	return costs
 }
 
-func (h *household) engineConfig(window int) enginetest.Config {
+func (h *household) engineConfig() enginetest.Config {
 	return enginetest.Config{
-		Models: h.modelsOf(h.sessions()), Context: window, Slots: h.slots, MaxLoadedModels: 3, Truncates: true,
+		Models: h.modelsOf(h.sessions()), Slots: h.slots, MaxLoadedModels: 3, Truncates: true,
 		GPU: &enginetest.GPU{VRAM: h.vramGiB << 30, RAM: 28 << 30, Timed: true, Unified: h.kind == unifiedMemory},
 	}
 }
@@ -83,12 +83,12 @@ func (h *household) firstMachine(s *clustertest.Setup) {
 	default:
 		clustertest.GPU(h.vramGiB)(s)
 	}
-	s.Engine = h.engineConfig(defaultWindow(h.vramGiB))
+	s.Engine = h.engineConfig()
 }
 
 // slowMachine has no GPU. It generates 12 times slower than the first machine, and processes prompts 48 times slower.
 func (h *household) slowMachine(s *clustertest.Setup) {
-	s.Engine = h.engineConfig(defaultWindow(0))
+	s.Engine = h.engineConfig()
 	s.Engine.GPU.VRAM = 0
 	s.Engine.GPU.RAM = 56 << 30
 
@@ -103,7 +103,7 @@ func (h *household) slowMachine(s *clustertest.Setup) {
 func (h *household) fastMachine(s *clustertest.Setup) {
 	const vramGiB = 24
 	clustertest.GPU(vramGiB)(s)
-	s.Engine = h.engineConfig(defaultWindow(vramGiB))
+	s.Engine = h.engineConfig()
 	s.Engine.GPU.VRAM = vramGiB << 30
 	for i, m := range s.Engine.Models {
 		s.Engine.Models[i].Pace = m.Pace.SlowedBy(0.5)

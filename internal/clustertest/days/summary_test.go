@@ -18,27 +18,27 @@ type figure struct {
 }
 
 var (
-	firstDay     = figure{"first day", 0, 1, totalWait}
-	laterDays    = figure{"later days", 1, days, totalWait}
-	longestFirst = figure{"longest wait, first day", 0, 1, longestWait}
-	longestLater = figure{"longest wait, later days", 1, days, longestWait}
+	allDays   = figure{"all days", 0, days, totalWait}
+	firstDay  = figure{"first day", 0, 1, totalWait}
+	laterDays = figure{"later days", 1, days, totalWait}
+	longest   = figure{"a person's longest wait", 0, days, longestWait}
 )
 
-// gates are the limits for the basic households together. A limit of 0 means none.
+// gates are the limits for the households in which the node has saved no prompt. A limit of 0 means none.
 var gates = []struct {
 	figure
 	limits distribution
 }{
-	{firstDay, distribution{mean: 1.04, p95: 1.35, worst: 1.7}},
-	{laterDays, distribution{mean: 1.03, p95: 1.32, worst: 1.7}},
-	{longestFirst, distribution{}},
-	{longestLater, distribution{mean: 1.08, p95: 1.65}},
+	{allDays, distribution{mean: 1.02, p95: 1.05, worst: 1.15}},
+	{firstDay, distribution{}},
+	{laterDays, distribution{}},
+	{longest, distribution{mean: 1.08, p95: 1.65}},
 }
 
-// countGate limits the node's loads, timeouts and truncations in all basic households, as a multiple of Ollama's.
+// countGate limits the node's loads, timeouts and truncations in those households, as a multiple of Ollama's.
 const countGate = 1.05
 
-// enoughHouseholds is the least number of basic households whose means, percentiles and counts are judged.
+// enoughHouseholds is the least number of households whose means, percentiles and counts are judged.
 const enoughHouseholds = 100
 
 func totalWait(c cost) time.Duration { return c.Wait }
@@ -91,10 +91,26 @@ func (d distribution) String() string {
 	if d.households == 0 {
 		return "-"
 	}
-	return fmt.Sprintf("%.2f / %.2f / %.2f (n=%d, seed %d)", d.mean, d.p95, d.worst, d.households, d.worstSeed)
+	return fmt.Sprintf("%.3f / %.3f / %.3f (n=%d, seed %d)", d.mean, d.p95, d.worst, d.households, d.worstSeed)
 }
 
-// missedGates returns a line for each gate that the basic households miss. With too few of them, only the worst is judged.
+// splitBySaved separates the households in which the node has saved a prompt from truncation.
+func splitBySaved(results []*result) (judged, saved []*result) {
+	for _, r := range results {
+		if r.Saved > 0 {
+			saved = append(saved, r)
+		} else {
+			judged = append(judged, r)
+		}
+	}
+	return judged, saved
+}
+
+// hasFasterMachine reports whether the means and percentiles leave the household out, because its
+// gain must not hide the losses of others.
+func (r *result) hasFasterMachine() bool { return r.Kind == fastSecond }
+
+// missedGates returns a line for each gate that the households miss. With too few of them, only the worst is judged.
 func missedGates(results []*result) (missed []string) {
 	check := func(what string, got, limit float64) {
 		if limit > 0 && got > limit {
@@ -102,11 +118,13 @@ func missedGates(results []*result) (missed []string) {
 		}
 	}
 
-	results = slices.DeleteFunc(slices.Clone(results), func(r *result) bool { return r.Kind != basic })
+	results, _ = splitBySaved(results)
 	for _, g := range gates {
 		got := g.distribution(results)
 		check(fmt.Sprintf("%s, the wait in seed %d", g.name, got.worstSeed), got.worst, g.limits.worst)
 	}
+
+	results = slices.DeleteFunc(results, (*result).hasFasterMachine)
 	if len(results) < enoughHouseholds {
 		return missed
 	}
@@ -124,35 +142,37 @@ func missedGates(results []*result) (missed []string) {
 	return missed
 }
 
-// printSummary prints the figures and the habits of the basic households, and then a row for each kind.
+// printSummary prints the figures and the habits of the judged households, and then a row for each kind.
 func printSummary(out io.Writer, results []*result) {
-	byKind := map[kind][]*result{}
-	for _, r := range results {
-		byKind[r.Kind] = append(byKind[r.Kind], r)
-	}
-
 	w := tabwriter.NewWriter(out, 0, 0, 2, ' ', 0)
 	defer w.Flush()
 	fmt.Fprintln(w, "\nThe wait through a node, divided by that with Ollama alone: geometric mean / 95th percentile / worst.")
 	fmt.Fprintln(w, "Each figure names its number of households and its worst seed. Counts are node : Ollama alone.")
-	if len(byKind[basic]) > 0 {
-		printFigures(w, byKind[basic])
-		printHabits(w, byKind[basic])
-	}
 
-	fmt.Fprintln(w, "\nkind\tfirst day\tlater days\tlongest wait, later days\tloads\ttimeouts\ttruncated")
+	judged, saved := splitBySaved(results)
+	withoutGains := slices.DeleteFunc(slices.Clone(judged), (*result).hasFasterMachine)
+	printFigures(w, withoutGains)
+	printHabits(w, withoutGains)
+
+	fmt.Fprintln(w, "\nkind\tall days\tlongest wait\tloads\ttimeouts\ttruncated")
 	for _, k := range kinds {
-		if all := byKind[k]; len(all) > 0 {
-			node, alone := totals(all)
-			fmt.Fprintf(w, "%s\t%v\t%v\t%v\t%d : %d\t%d : %d\t%d : %d\n",
-				k, firstDay.distribution(all), laterDays.distribution(all), longestLater.distribution(all),
-				node.Loads, alone.Loads, node.Timeouts, alone.Timeouts, node.Truncated, alone.Truncated)
-		}
+		printRow(w, string(k), slices.DeleteFunc(slices.Clone(judged), func(r *result) bool { return r.Kind != k }))
 	}
+	printRow(w, "any, with a saved prompt", saved)
+}
+
+func printRow(w io.Writer, name string, results []*result) {
+	if len(results) == 0 {
+		return
+	}
+	node, alone := totals(results)
+	fmt.Fprintf(w, "%s\t%v\t%v\t%d : %d\t%d : %d\t%d : %d\n",
+		name, allDays.distribution(results), longest.distribution(results),
+		node.Loads, alone.Loads, node.Timeouts, alone.Timeouts, node.Truncated, alone.Truncated)
 }
 
 func printFigures(w io.Writer, results []*result) {
-	fmt.Fprintln(w, "\nbasic households\tfigure")
+	fmt.Fprintln(w, "\nwithout a saved prompt or a faster machine\tfigure")
 	for _, g := range gates {
 		fmt.Fprintf(w, "%s\t%v\n", g.name, g.distribution(results))
 	}
