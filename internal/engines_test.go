@@ -18,7 +18,7 @@ var mayNameWindow = []string{
 	"../internal/clustertest/",
 }
 
-// A load that gateway/local does not see saves no KV cache first, and may shrink a window that an agent needs.
+// A load that gateway/local does not see saves no KV cache first.
 func TestOnlyGatewayLocalSetsTheContextWindow(t *testing.T) {
 	inspectProduct(t, mayNameWindow, func(n ast.Node) string {
 		if windowName.MatchString(textOf(n)) {

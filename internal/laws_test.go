@@ -48,7 +48,7 @@ const (
 
 	purePackages patterns = `./control/backup ./control/gauges ./dialect/compat ./doctor ./fault/anomaly ./gateway/catalog
 		./gateway/failover ./gateway/local/checkpoint ./gateway/local/gpufit ./gateway/local/residency ./gateway/resume
-		./plan/placement ./rerank ./window`
+		./plan/placement ./rerank`
 )
 
 var forbiddenImports = []importRule{
@@ -151,7 +151,7 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 		{"internal/wake/a.go", ours + "internal/config", true},
 		{"internal/lib/new/a.go", ours + "internal/cluster", true},
 		{"internal/cluster/a.go", ours + "internal/api", true},
-		{"internal/window/a.go", "os", true},
+		{"internal/rerank/a.go", "os", true},
 		{"internal/portproxy/a.go", ours + "internal/datadir", true},
 		{"internal/node/a.go", ours + "internal/engine/enginetest", true},
 		{"cmd/ollamamax/a.go", "testing", true},
@@ -162,7 +162,7 @@ func TestForbiddenImportsAreFound(t *testing.T) {
 		{"internal/gateway/a.go", ours + "internal/lib/new", false},
 		{"internal/member/a.go", ours + "internal/consensus", false},
 		{"internal/node/a.go", ours + "internal/selftest", false},
-		{"internal/window/a.go", "net/netip", false},
+		{"internal/rerank/a.go", "net/netip", false},
 	} {
 		i := importsIn(t, tc.file, "package p; import _ "+strconv.Quote(tc.imports))[0]
 		if got := slices.ContainsFunc(forbiddenImports, func(r importRule) bool { return r.forbids(i) }); got != tc.want {

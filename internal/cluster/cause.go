@@ -38,9 +38,6 @@ const (
 	CauseClientsNumCtx Cause = "clients_num_ctx" // the request's own num_ctx
 	CauseModelsNumCtx  Cause = "models_num_ctx"  // the num_ctx in the model's Modelfile
 	CauseModelsContext Cause = "models_context"  // the context length for which the model was trained
-	CauseContextOff    Cause = "context_off"     // context.enabled is false
-	CauseContextMax    Cause = "context_max"     // context.max
-	CauseContextModels Cause = "context_models"  // the model's entry in context.models
 
 	// What is wrong with an accelerator.
 	CauseGPUGone       Cause = "card_gone"      // the system no longer lists it

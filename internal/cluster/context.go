@@ -17,6 +17,37 @@ const (
 	UsualContext = 4096
 )
 
+// Overlong is what a request's earlier attempts have shown of a prompt that did not fit a context window.
+type Overlong struct {
+	// TooSmallWindow is a number of tokens that the prompt is known to exceed, or 0.
+	TooSmallWindow int
+	Refusals       []WindowRefusal
+	// HadRescue says that a node has already been asked to make room for a larger window.
+	HadRescue bool
+}
+
+// WindowRefusal says that an engine has refused a prompt for its length.
+type WindowRefusal struct {
+	Engine EngineID
+	Window int // 0 if the engine has not told it
+}
+
+// NoteRefusal records that an engine has refused a prompt of at least so many tokens. It changes no copy of o.
+func (o *Overlong) NoteRefusal(r WindowRefusal, tokens int) {
+	o.TooSmallWindow = max(o.TooSmallWindow, tokens)
+	o.Refusals = append([]WindowRefusal{r}, o.Refusals...)
+}
+
+// RefusedBy returns the window in which an engine has last refused the prompt.
+func (o *Overlong) RefusedBy(id EngineID) (window int, hasRefused bool) {
+	for _, r := range o.Refusals {
+		if r.Engine == id {
+			return r.Window, true
+		}
+	}
+	return 0, false
+}
+
 // TextBytes returns the length of the text that must fit into the context at once.
 func (r *Request) TextBytes() int {
 	if r.LongestInput > 0 {
@@ -37,22 +68,6 @@ func (r *Request) Tokens(bytesPerToken float64) int {
 
 // BoundedTokens clamps a number of tokens that another program has reported.
 func BoundedTokens(tokens int) int { return min(max(tokens, 0), 1<<30) }
-
-// Outgrows reports whether a prompt leaves too little of a context window for its response. output is the client's limit on the
-// response, or 0 if it has set none. All figures are tokens.
-func Outgrows(prompt, output, context int) bool {
-	const longResponse = 4096
-
-	// Clients set the limit far too high, or not at all, so only a part of the window is reserved for the response.
-	reserved := context / 4
-	if output > 0 {
-		reserved = min(output, context/2)
-	}
-	return prompt+min(reserved, longResponse) > context
-}
-
-// WorthGrowing reports whether a larger context window is worth reloading a model.
-func WorthGrowing(context, larger int) bool { return larger >= context+context/4 }
 
 // tooLongPhrases are parts of the errors with which engines refuse a prompt for its length, in lower case. Engines have no common
 // status or code for it.

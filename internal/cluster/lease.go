@@ -73,22 +73,9 @@ const (
 
 // LeaseContext says how much context a request has on the node of its lease.
 type LeaseContext struct {
-	Tokens       int // the size to which the context window may grow; 0 means unknown
-	MostTokens   int // the prompt has no more tokens than this
-	LikelyTokens int // the prompt's estimated length
-	// MustFindWindow is set if the scheduler is unsure of the engine's default context window. Before the gateway sends the prompt, it
-	// asks the engine for that window, and passes the result to Check.Found.
-	MustFindWindow bool
-	// Check is nil if the prompt is sure to fit. It is never nil with MustFindWindow.
-	Check WindowCheck
-}
-
-// WindowCheck tells the scheduler what an attempt has shown of the engine's context window. Each method takes the engines that the
-// request has tried, and returns whether the scheduler would still choose this engine. If not, the request should move to another one.
-type WindowCheck interface {
-	// Found reports the engine's context window, or 0 if the engine does not report one. The engine had to load the model to tell,
-	// and keptLoaded says whether the model remained loaded afterwards.
-	Found(tokens int, keptLoaded bool, tried []EngineID) (isStillChosen bool)
-	// Exceeded reports that the prompt is longer than a context window of that many tokens.
-	Exceeded(tokens int, tried []EngineID) (isStillChosen bool)
+	Tokens     int // the window that the scheduler expects; 0 means unknown
+	MostTokens int // the prompt has no more tokens than this
+	// IsStillChosen reports whether the scheduler would choose this engine for the claim with a longer prompt too, apart from the engines
+	// that the request has tried. It is nil if the prompt fits any window.
+	IsStillChosen func(longer *Claim, tried []EngineID) bool
 }

@@ -238,6 +238,8 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 		// Only Ollama's own routes read this field.
 		r.set(Truncation, native && value.IsTrue())
 		r.add(NoTruncation, native && value.IsFalse())
+	case "truncation":
+		r.set(Truncation, r.Route == ResponsesRoute && value.Inside().Is("auto"))
 	case "_debug_render_only":
 		r.add(NoTruncation, value.IsTrue())
 	case "max_tokens", "max_completion_tokens", "max_output_tokens":

@@ -21,7 +21,7 @@ func diagnoseContexts(nodes []*cluster.Node, add addFunc) {
 	for _, n := range nodes {
 		for _, m := range n.Models {
 			name := cluster.CanonicalModel(m.Name)
-			if window, _ := (cluster.Replica{Target: n.Main(), Model: m}).Window(); window > 0 {
+			if window := (cluster.Replica{Target: n.Main(), Model: m}).Window(); window > 0 {
 				holders[name] = append(holders[name], holder{n.Name, window})
 			}
 		}

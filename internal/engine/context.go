@@ -18,8 +18,10 @@ const (
 	defaultVisibleFor = 2 * time.Second
 )
 
-// contexts learns the default context length of each model (cluster.Model.Context). Ollama does not report it: it depends on the
-// VRAM, the environment, the model's num_ctx and the model's own limit. /api/ps reports only the context length of a loaded model,
+// contexts follows the context length that Ollama has last chosen for each model, which is called its default (cluster.Model.Context).
+// It depends on the free memory, the environment, the model's num_ctx and the model's own limit.
+//
+// /api/ps reports only the context length of a loaded model,
 // which any client may have chosen. But after Ollama has served a request without num_ctx, the model is loaded with the default, so
 // the next probe of /api/ps shows it.
 type contexts struct {

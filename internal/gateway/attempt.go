@@ -111,7 +111,7 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 // begin sends the request and reads the response's beginning.
 func (g *Gateway) begin(ctx context.Context, req *request, a *attempt) (err error) {
 	req = g.withAliasThink(a.target, req)
-	a.resp, err = g.sendIfItFits(ctx, a.x, req, a)
+	a.resp, err = g.sendIfItFits(ctx, req, a)
 	if err == nil && a.refusesAddedStream(req) {
 		// The gateway has asked for a stream that the client did not want, so it can do without.
 		_ = a.resp.Body.Close()
@@ -149,8 +149,6 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 
 	adapted := g.withEngineModelName(a.target, req).withoutSlowSeed(a.target.Engine)
 	c := g.call(ctx, a.x, adapted)
-	c.Parked = a.park
-	c.Urgency = a.urgency()
 	c.Detour = cmp.Or(c.Detour, a.lease.Detour)
 	if !a.admitted && a.target.Node.ID != g.deps.View().Self {
 		a.askForSlot(c.HTTP)
@@ -167,15 +165,6 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 	a.x.noteRestored(report.Restored)
 	a.outcome.Restored = cmp.Or(report.Restored, a.outcome.Restored)
 	return resp, err
-}
-
-// park frees the attempt's slot while its request waits for the model to be reloaded. If the request came from another node, park informs
-// that node too.
-func (a *attempt) park() {
-	a.tracker.Parked()
-	if a.x.isFromPeer {
-		a.x.inform(parkedStatus)
-	}
 }
 
 // close cancels the request to the engine and frees its slot. It may be called twice, and on nil.

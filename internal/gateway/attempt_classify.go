@@ -42,10 +42,9 @@ type failure struct {
 func (f *failure) fromEngine() bool { return f.target.Node != nil }
 
 // narrowClaim adds what the failure has revealed about the prompt's length to a claim, which is the request to the scheduler.
-// Claim.Exceeds is the largest context window that has proven too small, in tokens.
 func (f *failure) narrowClaim(c *cluster.Claim) {
 	if tooSmall, found := errors.AsType[mayNotFitError](f.err); found {
-		c.TooSmallWindow = max(c.TooSmallWindow, tooSmall.exceeds)
+		c.Overlong = tooSmall.Overlong
 	}
 	if f.kind == failover.TooLong && f.window > 0 {
 		c.TooSmallWindow = max(c.TooSmallWindow, f.window)
@@ -115,6 +114,8 @@ func (a *attempt) kindOfResponse(req *request) (failover.Kind, error) {
 	switch {
 	case a.saysFull():
 		return failover.Unsuited, errors.New("is at capacity")
+	case a.isLastChoice && a.refusesLength():
+		return failover.Rejected, errors.New("no context window holds the prompt")
 	case req.Infers && a.refusesLength():
 		return failover.TooLong, errors.New("its context window is too small for the prompt")
 	case badOutput != nil:

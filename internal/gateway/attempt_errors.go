@@ -33,10 +33,10 @@ func (e crowdedError) Error() string {
 	return fmt.Sprintf("the engine is at capacity with %d requests", e.others)
 }
 
-// mayNotFitError says that an engine may have too little context for a prompt, and has not worked on it. The scheduler chooses
+// mayNotFitError says that an engine has too little context for a prompt, and has not worked on it. The scheduler chooses
 // again, and may choose the same engine.
 type mayNotFitError struct {
-	exceeds int // a number of tokens that the prompt is known to exceed, or 0
+	cluster.Overlong // all that is known about the prompt now
 }
 
 func (mayNotFitError) Error() string { return "its context window may be too small for the prompt" }

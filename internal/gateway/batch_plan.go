@@ -121,7 +121,7 @@ func (e batchEngine) mustEvict() bool {
 
 	// Ollama decides by an estimate that includes the weights that stay in RAM.
 	model := e.holder.Model
-	needed := cluster.VRAMToLoadBeside(model.MemoryNeeded(model.Context), machine.VRAMReserve())
+	needed := cluster.VRAMToLoadBeside(model.MemoryNeeded(e.holder.NeededWindow()), machine.VRAMReserve())
 	return total > 0 && used > 0 && needed > total-used
 }
 

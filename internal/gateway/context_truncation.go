@@ -6,46 +6,10 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
-	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 // truncationHeader tells the client that the engine has truncated the prompt. Its value is the context window, in tokens.
 const truncationHeader = "X-Ollamamax-Cut"
-
-// leastTokens returns a lower bound for the tokens of the texts, with any usual tokenizer. It counts one token for each word, and one more
-// for every further 16 letters of a long one.
-func leastTokens(texts []rawjson.Escaped) (tokens int) {
-	const lettersPerToken = 16
-	for _, text := range texts {
-		letters := 0
-		for i := 0; i < len(text); i++ {
-			switch c := text[i]; {
-			case c == ' ':
-				letters = 0
-			case c == '\\':
-				// An escape is not a letter.
-				i++
-			case beginsLetter(c):
-				letters++
-				if letters%lettersPerToken == 1 {
-					tokens++
-				}
-			}
-		}
-	}
-	return tokens
-}
-
-// beginsLetter reports whether a byte is an ASCII letter or digit, or the first byte of a longer UTF-8 character.
-func beginsLetter(c byte) bool {
-	const (
-		lowerCaseBit = 0x20
-		minLeadByte  = 0xc0
-	)
-	isLetter := c|lowerCaseBit >= 'a' && c|lowerCaseBit <= 'z'
-	isDigit := c >= '0' && c <= '9'
-	return isLetter || isDigit || c >= minLeadByte
-}
 
 // possibleTruncation describes a prompt that Ollama may have silently truncated. The token count in the response will tell. The
 // zero value means that it was not.
@@ -145,5 +109,13 @@ func (g *Gateway) reportTruncation(x *exchange) {
 	if x.truncation.unwanted && g.deps.NoteTruncation != nil {
 		tokens := int(x.spent.bytes.Load() / dialect.BytesPerToken)
 		g.deps.NoteTruncation(cluster.CanonicalModel(x.model), tokens, window, x.truncation.numCtx)
+	}
+}
+
+// reportRefusal tells Deps.NoteTruncation of a prompt that no window holds, and that Ollama refuses instead of truncating it. The client
+// then compacts its conversation, and its user does not see why.
+func (g *Gateway) reportRefusal(req *request, a *attempt, tokens int) {
+	if a.isLastChoice && req.ExpectsRefusal && g.deps.NoteTruncation != nil {
+		g.deps.NoteTruncation(req.Key(), tokens, a.window, 0)
 	}
 }

@@ -58,9 +58,7 @@ type exchange struct {
 	shard      *shard
 	next, prev *exchange
 
-	refusals atomic.Int64 // how often a node has refused the prompt for its length
-	tooLong  atomic.Int64 // the prompt's tokens, if it fits on no node's GPU
-	counted  atomic.Int64 // the tokens of the prompt and the response so far, if a resuming engine has counted them
+	wasTooLong atomic.Bool // an engine has refused the prompt for its length
 
 	informing sync.Mutex // see inform
 }

@@ -59,7 +59,6 @@ func TestASuccessorNeedsAContextWindowThatNoHeartbeatHasReported(t *testing.T) {
 		nodes := testNodes("a", "b", "c")
 		for _, n := range nodes {
 			n.Loaded[0].ContextLength = 4096
-			n.Models[0].MaxContext = 32768
 		}
 		asked := 0
 		h := gatewayOf(t, byWindow{nodes[1:]}, nodes, func(string, *http.Request) (*http.Response, error) {

@@ -2,7 +2,6 @@ package gateway
 
 import (
 	"context"
-	"io"
 	"log/slog"
 	"net/http"
 	"net/http/httptest"
@@ -13,11 +12,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // oneAtATime is a Prompts whose line admits one request at a time.
@@ -57,7 +53,7 @@ func withLine(t *testing.T, nodes []*cluster.Node, serve func(string, *http.Requ
 	nodes[0].PromptCache = &cluster.PromptCache{}
 	g, mux, line := newGateway(t, inOrder(nodes), nodes, serve), http.NewServeMux(), &oneAtATime{inside: make(chan struct{}, 1)}
 	g.deps.Prompts = line
-	g.deps.Engines = local.New(window.Default(), local.Deps{
+	g.deps.Engines = local.New(local.Deps{
 		Log: slog.New(slog.DiscardHandler), View: func() *cluster.View { return g.deps.View() }, Engines: g.deps.Engines.(transport),
 		Refresh: g.deps.Refresh, Prompts: line, Busy: func() int { return 0 }, Changed: func() {},
 	})
@@ -98,47 +94,6 @@ func TestARequestLeavesTheLineWhenItEndsOrItsClientDisconnects(t *testing.T) {
 		expect("after the disconnect", 2, 1)
 		time.Sleep(3 * time.Second)
 		expect("at the end", 0, 2)
-	})
-}
-
-func TestARequestThatHasWaitedGetsTheContextWindowThatIsLoadedNow(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		withWindow := func(tokens int) []*cluster.Node {
-			nodes := testNodes("a")
-			nodes[0].PromptCache = &cluster.PromptCache{}
-			nodes[0].Models = []cluster.Model{{Name: "m", Digest: "1", Context: 4096, MaxContext: 65536, Footprint: &cluster.Footprint{Context: 65536}}}
-			nodes[0].Loaded = []cluster.Loaded{{Name: "m", ContextLength: tokens, ExpiresAt: time.Now().Add(time.Hour)}}
-			return nodes
-		}
-		var view atomic.Pointer[cluster.View]
-		view.Store(cluster.NewView("a", time.Time{}, withWindow(4096)))
-		var windows []int64
-		var g *Gateway
-		g, h, _ := withLine(t, withWindow(4096), func(_ string, r *http.Request) (*http.Response, error) {
-			body, _ := io.ReadAll(r.Body)
-			tokens := gjson.GetBytes(body, "options.num_ctx").Int()
-			windows = append(windows, tokens)
-			view.Store(cluster.NewView("a", time.Time{}, withWindow(max(int(tokens), 4096))))
-			g.deps.Engines.(*local.Engines).Describe(withWindow(max(int(tokens), 4096))[0])
-			stream, engine := io.Pipe()
-			go func() {
-				_, _ = io.WriteString(engine, `{"response":"ok","done":false}`+"\n")
-				time.Sleep(5 * time.Second)
-				_, _ = io.WriteString(engine, shortResponse+"\n")
-				engine.Close()
-			}()
-			return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"application/x-ndjson"}}, Body: stream}, nil
-		})
-		g.deps.View = view.Load
-		var requests sync.WaitGroup
-		for _, body := range []string{`{"model":"m","prompt":"hi","options":{"num_ctx":16384}}`, `{"model":"m","prompt":"hi"}`} {
-			requests.Go(func() { do(h, http.MethodPost, "/api/generate", body) })
-			synctest.Wait()
-		}
-		requests.Wait()
-		if len(windows) != 2 || windows[1] != windows[0] {
-			t.Errorf("the requests had num_ctx %v, so the engine reloads the model", windows)
-		}
 	})
 }
 

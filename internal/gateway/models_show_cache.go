@@ -181,7 +181,7 @@ func (g *Gateway) describeFromCache(x *exchange, req *request, isLastChoice bool
 		if inV1 {
 			body = v1Description(r, req.Model)
 		} else {
-			body = g.cachedShow(r, holders)
+			body = g.cachedShow(r)
 		}
 		if body == nil {
 			continue
@@ -203,18 +203,12 @@ func v1Description(r cluster.Replica, name string) []byte {
 	return rawjson.With(r.Model.V1, id).Bytes()
 }
 
-// cachedShow returns a replica's response to /api/show from the cache, or else from its entry in /api/tags, or nil. The context length in
-// it is lowered to what a prompt can have on the holders.
-func (g *Gateway) cachedShow(r cluster.Replica, holders []cluster.Replica) []byte {
+// cachedShow returns a replica's response to /api/show from the cache, or else from its entry in /api/tags, or nil.
+func (g *Gateway) cachedShow(r cluster.Replica) []byte {
 	cache := *g.shows.Load()
 	body := slices.Clone(cache[showKeyOf(r.Target, r.Model)])
 	if body == nil && r.Model.Tags != nil {
 		body = catalog.ShowFromTags(r)
-	}
-
-	usable := catalog.UsableContext(slices.Values(holders))
-	if body != nil && usable > 0 {
-		catalog.CapContextLength(body, usable)
 	}
 	return body
 }

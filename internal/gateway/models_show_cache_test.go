@@ -37,8 +37,8 @@ func TestASleepersModelIsDescribedWithoutWakingIt(t *testing.T) {
 		"a changed model":  {change: func(n *cluster.Node) { n.Models[0].Digest = "3" }, want: "until b is back"},
 		"a changed engine": {change: func(n *cluster.Node) { n.Engine.Version = "9" }, want: "until b is back"},
 		"a smaller window": {
-			change: func(n *cluster.Node) { n.Models[0].MaxContext = 16384 },
-			want:   strings.Replace(pirate, "32768", "16384", 1),
+			change: func(n *cluster.Node) { n.Models[0].Context = 16384 },
+			want:   pirate,
 		},
 	} {
 		t.Run(name, func(t *testing.T) {

@@ -9,7 +9,6 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
@@ -37,26 +36,6 @@ const (
 // fullHeader marks a refusal for lack of a slot. Its value is the number of used slots and of all slots, such as 4/4.
 const fullHeader = "X-Ollamamax-Full"
 
-const (
-	// urgencyHeader carries a cluster.Urgency to the engine's node.
-	urgencyHeader = "X-Ollamamax-Urgency"
-	urgencyFormat = "%d %d"
-)
-
-// urgency returns what the entry node's scheduler has said about the request. An invalid header counts as none.
-func (a *attempt) urgency() (u cluster.Urgency) {
-	if !a.x.isFromPeer {
-		return a.lease.Urgency
-	}
-	if _, err := fmt.Sscanf(a.x.r.Header.Get(urgencyHeader), urgencyFormat, &u.Priority, &u.Patience); err != nil {
-		return cluster.Urgency{}
-	}
-	return u
-}
-
-// parkedStatus comes before the response, and tells the entry node that the request waits for its model to be reloaded.
-const parkedStatus = http.StatusProcessing
-
 // inform sends the entry node a status before the response. Several goroutines may call it.
 func (x *exchange) inform(status int) {
 	x.informing.Lock()
@@ -66,18 +45,13 @@ func (x *exchange) inform(status int) {
 
 // withInterimStatuses returns the request of a call to another node. The statuses that come before its response reach the call's functions.
 func withInterimStatuses(c local.Call) *http.Request {
-	parked := c.Parked
 	waitsForVRAM := c.WaitsForVRAM
-	if parked == nil && waitsForVRAM == nil {
+	if waitsForVRAM == nil {
 		return c.HTTP
 	}
 
 	trace := &httptrace.ClientTrace{Got1xxResponse: func(status int, _ textproto.MIMEHeader) error {
-		if status == parkedStatus && parked != nil {
-			parked()
-		}
-		isAboutVRAM := status == vramWaitBeginsStatus || status == vramWaitEndsStatus
-		if isAboutVRAM && waitsForVRAM != nil {
+		if status == vramWaitBeginsStatus || status == vramWaitEndsStatus {
 			waitsForVRAM(status == vramWaitBeginsStatus)
 		}
 		return nil

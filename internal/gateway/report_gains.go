@@ -8,7 +8,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
@@ -23,7 +22,7 @@ func (g *Gateway) gainsOf(x *exchange, e *api.HistoryEntry) (gains api.Gains) {
 
 	// After the loss of an entry node, the prompt also holds the response so far, so its own length is unknown.
 	hasLostEntryNode := x.failoverStep() == stepResume
-	if x.exceededDefaultWindow() && !hasLostEntryNode {
+	if x.wasTooLong.Load() && x.phases.isWhole && !hasLostEntryNode {
 		gains.LongPrompts = 1
 	}
 	gains.SavedTokens = int64(min(x.phases.savedTokens, int(e.PromptTokens)))
@@ -36,26 +35,6 @@ func (g *Gateway) gainsOf(x *exchange, e *api.HistoryEntry) (gains api.Gains) {
 		gains.OtherNodes = 1
 	}
 	return gains
-}
-
-// exceededDefaultWindow reports whether the engine has counted more tokens in the whole prompt than Ollama's default window holds.
-func (x *exchange) exceededDefaultWindow() bool {
-	tokens := cmp.Or(int(x.spent.prompt.Load()), x.phases.trailerTokens)
-	grownFrom := x.phases.grownFrom
-	return grownFrom > 0 && tokens > grownFrom && x.progress.truncated.Load() == 0
-}
-
-// grownFrom returns Ollama's default window if the node has chosen a larger one that holds the whole prompt, and otherwise 0.
-func (a *attempt) grownFrom(req *request) int {
-	model, _ := a.target.Model(req.Key())
-	userChoseWindow := req.has(dialect.OwnContext) || model.OwnContext > 0
-
-	// After an idle hour, the node reports no default window with its response, but its list of models still has the last one.
-	defaultWindow := cmp.Or(a.fit.Default, model.Context)
-	if userChoseWindow || !a.fit.Whole || a.fit.Window <= defaultWindow {
-		return 0
-	}
-	return defaultWindow
 }
 
 // trailerTokens returns the number in local.TokensTrailer, or 0.

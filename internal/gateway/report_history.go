@@ -8,7 +8,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/api"
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
 // minLoadMS distinguishes a real load from Ollama's check of a loaded model, which it also reports as load time.
@@ -20,7 +19,7 @@ type phases struct {
 	window                 int              // the window that the engine used
 	first                  time.Duration    // from the arrival to the first token, which may come after the headers
 	request                *cluster.Request // with the model behind an alias
-	grownFrom              int              // see attempt.grownFrom
+	isWhole                bool             // the engine has read the whole prompt
 	trailerTokens          int              // the length of the prompt, if the response itself has no counts
 	savedTokens            int              // see api.Gains
 }
@@ -34,10 +33,10 @@ func (a *attempt) phases(req *request) phases {
 		load:     a.outcome.Load,
 		prompt:   a.outcome.Prefill,
 		generate: a.outcome.Eval,
-		window:   a.knownWindow(req),
+		window:   a.window,
 		request:  &req.Request,
 
-		grownFrom:     a.grownFrom(req),
+		isWhole:       a.fit.Whole,
 		trailerTokens: a.trailerTokens(),
 		savedTokens:   a.savedTokens(),
 	}
@@ -53,15 +52,6 @@ func (a *attempt) phases(req *request) phases {
 		p.load += a.loading
 	}
 	return p
-}
-
-// knownWindow returns the context window that the request had, or 0 if the attempt has not shown it. If a node that chooses windows
-// reports none, a.window is only the size to which the window could have grown.
-func (a *attempt) knownWindow(req *request) int {
-	if req.NumCtx == 0 && local.ChoosesWindows(a.target, req.Key()) {
-		return a.fit.Window
-	}
-	return a.window
 }
 
 // result returns how the request has ended, as one of the api.Result constants.

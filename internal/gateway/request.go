@@ -26,7 +26,7 @@ type request struct {
 
 	aliasThink dialect.Think // the alias's default for thinking, which text and body lack; see withAliasThink
 
-	length local.Length // the prompt's estimated tokens, for a node that chooses context windows
+	length local.Length // for the engine's node
 
 	turn *cluster.Turn   // nil unless the prompt's KV cache may be saved
 	view *cluster.View   // the View in which the model was looked up, or nil

@@ -105,11 +105,7 @@ func (g *Gateway) describePrompt(x *exchange, d *draft) (err error) {
 	_, generates := dialect.FormOf(d.Path)
 	isOllamaAPI := dialect.DialectOf(d.Path) == dialect.OllamaDialect
 
-	// Only Ollama's own API can ask for a long prompt to be refused. The context window may grow unless the client has chosen one, or
-	// has asked for truncation.
-	d.Refusable = isOllamaAPI
-	d.Grows = generates && !d.has(dialect.OwnContext|dialect.Truncation)
-
+	d.ExpectsRefusal = d.fields.ExpectsRefusal()
 	d.Loads = generates && isOllamaAPI && !d.fields.HasPrompt()
 	d.Unloads = d.has(dialect.NoKeepAlive)
 	d.HasKeepAlive = d.has(dialect.OwnKeepAlive)

@@ -19,7 +19,6 @@ func (g *Gateway) deliver(x *exchange, req *request, a *attempt) {
 	defer a.close()
 	defer g.bookUsage(x)
 	a.watch.stop()
-	g.showUsableContext(req, a)
 
 	// If the response is already complete, the engine's lists of models are read again now, and otherwise at the end of copy.
 	// A request for an unknown model cannot have changed them.

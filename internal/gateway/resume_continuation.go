@@ -14,7 +14,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/gateway/failover"
-	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 )
 
@@ -70,8 +69,6 @@ type resumer struct {
 
 	neededWindow int // in a smaller context window, the present engine must confirm the whole prompt
 	truncatedTo  int // the smaller window to which the present engine has truncated the prompt, or 0
-
-	lastFit local.Fit // of the latest side request
 }
 
 // resumer returns a resumer for what the client has now. The stream only appends to the text, so both can share it.
@@ -125,7 +122,6 @@ func (s *stream) takeoverClaim() *cluster.Claim {
 	c.Purpose = cluster.ForTakeover
 	c.Pinned = true
 	c.Digest = s.digest()
-	c.Refusable = false
 	c.Pauser = nil
 	c.YieldsUntil = time.Time{}
 	c.PromptBytes += len(s.text)

@@ -72,27 +72,28 @@ func contextIn(record []byte) []byte {
 // response is then regenerated from the beginning.
 const renderingMargin = 1 << 20
 
-// fetch sends a side request to a leased engine, and returns a body of up to limit bytes. It passes on the length of the client's prompt,
-// from which the engine's node chooses the context window.
+// fetch sends a side request to a leased engine, and returns a body of up to limit bytes. A prompt that is too long for the engine gets
+// a rescue, as the client's own would.
 func (r *resumer) fetch(ctx context.Context, lease *cluster.Lease, req *request, limit, expected int64) ([]byte, error) {
-	length := r.x.lengthOn(lease)
+	length := local.Length{Most: lease.Context.MostTokens, IfTooLong: r.x.firstOverflow(lease)}
+	for {
+		// The timeout allows for a load, unless the model is already loaded with a window that may be large enough.
+		timeout := local.LoadTimeout
+		if _, isLoaded := lease.LoadedModel(r.req.Key()); isLoaded && length.Least == 0 {
+			timeout = r.g.cfg().Resume.Wait
+		}
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		text, fit, err := r.g.fetch(ctx, r.x, lease.Target, req.withLength(length), limit, expected)
+		cancel()
 
-	// The timeout allows for a load, unless the model is already loaded with a window that is large enough.
-	timeout := local.LoadTimeout
-	loaded, isLoaded := lease.LoadedModel(r.req.Key())
-	mayGrow := local.ChoosesWindows(lease.Target, r.req.Key()) && cluster.Outgrows(length.Likely, req.MaxTokens, loaded.ContextLength)
-	if isLoaded && !mayGrow {
-		timeout = r.g.cfg().Resume.Wait
+		if err == nil {
+			r.noteTruncation(fit)
+		}
+		if fit.RefusedTokens == 0 || length.IfTooLong == local.LeaveToEngine {
+			return text, err
+		}
+		length = afterRefusal(length, fit)
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-
-	text, fit, err := r.g.fetch(ctx, r.x, lease.Target, req.withLength(length), limit, expected)
-	if err == nil {
-		r.noteTruncation(fit)
-		r.lastFit = fit
-	}
-	return text, err
 }
 
 // noteTruncation records whether one of the resumer's requests has lost a part of the prompt.

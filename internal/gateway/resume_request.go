@@ -191,7 +191,6 @@ func (r *resumer) rawRequest(
 
 	// Pieces counts the stream's chunks, of which one may hold several tokens. The engine's count corrects it.
 	before.Pieces = max(before.Pieces, next.count.response)
-	r.x.counted.Store(int64(cluster.BoundedTokens(next.count.prompt + before.Pieces)))
 	if hasLimit && before.Pieces >= limit {
 		next.method = resume.Finish
 		return nil, next.keepContext(r.askForContext(ctx, lease, prompt, before))

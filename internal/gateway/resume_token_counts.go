@@ -7,7 +7,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
-	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/gateway/resume"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
@@ -37,13 +36,6 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	timeout := r.g.cfg().Stall.Floor
 	if r.isPaused {
 		timeout = r.g.cfg().Resume.Wait
-	}
-
-	// If the prompt was rendered in too small a window, the count loads a larger one. Giving up would cancel that load, and lose the exact
-	// length from which its window was chosen.
-	rendered := r.lastFit
-	if rendered.Whole && rendered.Window > 0 && rendered.Window <= r.x.lengthOn(lease).Likely {
-		timeout = local.LoadTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()

@@ -10,9 +10,8 @@ import (
 
 // selfTest ties a request of `ollamamax selftest` to one engine, and may move its response to a second one. It is nil for other requests.
 type selfTest struct {
-	from, to     cluster.EngineID
-	promptTokens int  // tokens of the prompt for which the context window is chosen
-	triedMove    bool // the move has been tried
+	from, to  cluster.EngineID
+	triedMove bool // the move has been tried
 }
 
 // selfTestHeader marks a request of the self-test for the engine's node.

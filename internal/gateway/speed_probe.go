@@ -132,11 +132,6 @@ func syntheticPrompt(to cluster.Target, r *cluster.Request) (path string, body [
 		options["num_predict"] = max(r.MaxTokens, 1)
 	}
 
-	// Asking for truncation keeps the node from enlarging the context window.
-	if to.Engine.Can().Truncates {
-		fields["truncate"] = true
-	}
-
 	// Ollama forgets a model's keep_alive when it reloads the model, as it does for another window or other options. So an endless
 	// keep_alive is sent again, and a model with a finite one is probed as it is loaded.
 	loaded, _ := to.LoadedModel(r.Key())

@@ -20,7 +20,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/local"
 	"github.com/ollamamax/ollamamax/internal/mesh/peercall"
 	"github.com/ollamamax/ollamamax/internal/models/install"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // loader is an engine that loads models and lets them go, with the node beside it and its picture of the cluster.
@@ -249,5 +248,5 @@ func TestAFailedPreloadReportsItsCause(t *testing.T) {
 
 // loaderFor returns the real way into an engine.
 func loaderFor(view func() *cluster.View, engine http.RoundTripper) Loader {
-	return local.New(window.Default(), local.Deps{View: view, Own: engine, Refresh: func(context.Context, cluster.Target) {}})
+	return local.New(local.Deps{View: view, Own: engine, Refresh: func(context.Context, cluster.Target) {}})
 }

@@ -9,17 +9,21 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// growing lets the node choose the context window of its model, up to the given number of tokens.
-func growing(n *cluster.Node, largest int) *cluster.Node {
-	n.Models[0].Context, n.Models[0].MaxContext = 4096, largest
+// withWindow sets the context window that the node's Ollama has last chosen for its model.
+func withWindow(n *cluster.Node, tokens int) *cluster.Node {
+	n.Models[0].Context = tokens
 	n.Models[0].Footprint = &cluster.Footprint{PerToken: 128 << 10, Context: 131072}
+	for i := range n.Loaded {
+		n.Loaded[i].ContextLength = tokens
+	}
 	return n
 }
 
-func promptOfTokens(tokens int) *cluster.Claim {
-	r := prompt(4 * tokens)
-	r.Grows = true
-	return r
+func promptOfTokens(tokens int) *cluster.Claim { return prompt(4 * tokens) }
+
+// refuse records that a node has refused the prompt in a window.
+func refuse(r *cluster.Claim, node cluster.NodeID, window int) {
+	r.NoteRefusal(cluster.WindowRefusal{Engine: cluster.EngineID{Node: node}, Window: window}, r.PromptBytes/4)
 }
 
 func TestASleepingNodeIsWokenForAPromptThatOnlyItCanHold(t *testing.T) {
@@ -28,24 +32,27 @@ func TestASleepingNodeIsWokenForAPromptThatOnlyItCanHold(t *testing.T) {
 		noWake          string
 		fixed, wakes    bool
 	}{
-		"only it can":                {tokens: 20_000, largest: 32768, wakes: true},
-		"both can":                   {tokens: 6000, largest: 32768},
-		"it keeps much more":         {tokens: 50_000, largest: 32768, wakes: true},
-		"it keeps little more":       {tokens: 50_000, largest: 9216},
-		"it cannot be woken":         {tokens: 20_000, largest: 32768, noWake: "failed"},
-		"the client wants no growth": {tokens: 20_000, largest: 32768, fixed: true},
+		"only it can":               {tokens: 20_000, largest: 32768, wakes: true},
+		"both can":                  {tokens: 6000, largest: 32768},
+		"it keeps much more":        {tokens: 50_000, largest: 32768, wakes: true},
+		"it keeps little more":      {tokens: 50_000, largest: 9216},
+		"it cannot be woken":        {tokens: 20_000, largest: 32768, noWake: "failed"},
+		"the client names a window": {tokens: 20_000, largest: 32768, fixed: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				tower := growing(ready("tower", "m"), tc.largest)
+				tower := withWindow(ready("tower", "m"), tc.largest)
 				tower.Condition, tower.Asleep, tower.Sleep, tower.NoWake = cluster.Dead, true, &cluster.Sleep{}, tc.noWake
-				s := scheduler(t, Default(), growing(loaded(ready("self", "m"), "m", 4096), 8192), tower)
+				s := scheduler(t, Default(), withWindow(loaded(ready("self", "m"), "m", 4096), 8192), tower)
 				woken := false
 				s.deps.Wake = func(*cluster.Node) { woken = true }
 				ctx, cancel := context.WithTimeout(t.Context(), recheckEvery/2)
 				defer cancel()
 				r := promptOfTokens(tc.tokens)
-				r.Grows = !tc.fixed
+				r.HadRescue = true
+				if tc.fixed {
+					r.NumCtx = 8192
+				}
 				lease, _ := s.Acquire(ctx, r, nil)
 				if waits := lease == nil; woken != tc.wakes || waits != tc.wakes {
 					t.Errorf("woken: %t, the request waits: %t", woken, waits)
@@ -57,9 +64,8 @@ func TestASleepingNodeIsWokenForAPromptThatOnlyItCanHold(t *testing.T) {
 
 func TestARequestGoesToTheGPUThatHoldsItsWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		small := growing(running(withGPU("small", 12e9), 10e9), 16384)
-		large := growing(running(withGPU("large", 24e9), 10e9), 65536)
-		small.Loaded[0].ContextLength, large.Loaded[0].ContextLength = 4096, 4096
+		small := withWindow(running(withGPU("small", 12e9), 10e9), 4096)
+		large := withWindow(running(withGPU("large", 24e9), 10e9), 4096)
 		s := scheduler(t, Default(), small, large)
 		responseOn(t, s, "small", 20*time.Millisecond)
 		responseOn(t, s, "large", 30*time.Millisecond)
@@ -70,18 +76,56 @@ func TestARequestGoesToTheGPUThatHoldsItsWindow(t *testing.T) {
 		r.NumCtx = 65536
 		expectChoice(t, s, r, "large", "the quicker one would spill")
 	})
-
-	small, large := growing(withGPU("a", 12e9), 65536), growing(withGPU("b", 24e9), 65536)
-	small.Models[0].Context, large.Models[0].Context = 0, 0
-	expectChoice(t, scheduler(t, Default(), small, large), promptOfTokens(50_000), "b", "both still advertise the setting")
 }
 
-func TestANodeThatHasSpilledForAPromptPassesItOn(t *testing.T) {
-	a := growing(loaded(ready("a", "m"), "m", 10240), 8192)
-	s := scheduler(t, Default(), a, growing(ready("b", "m"), 65536))
-	lease := s.Try(promptOfTokens(9000), mains("b"))
-	if lease.Context.Check.Exceeded(8999, nil) {
-		t.Error("the prompt stays on the node that has refused it")
+func TestALongPromptGoesWhereItMayFit(t *testing.T) {
+	gpu := func(name cluster.NodeID, window int) *cluster.Node {
+		return withWindow(running(withGPU(name, 12e9), 10e9), window)
+	}
+	cpu := func(name cluster.NodeID, window int) *cluster.Node {
+		n := withWindow(loaded(ready(name, "m"), "m", window), window)
+		n.Loaded[0].Size, n.Loaded[0].VRAM = 10e9, 0
+		return n
+	}
+	rescued := func(r *cluster.Claim) {
+		refuse(r, "a", 8192)
+		r.HadRescue = true
+	}
+	agent := func(r *cluster.Claim) {
+		rescued(r)
+		r.ExpectsRefusal = true
+	}
+
+	for name, tc := range map[string]struct {
+		other   *cluster.Node
+		history func(*cluster.Claim)
+		want    string
+	}{
+		"a loaded window holds it":             {gpu("b", 32768), func(*cluster.Claim) {}, "b"},
+		"only a load will show the window":     {withWindow(withGPU("b", 24e9), 0), func(*cluster.Claim) {}, "b"},
+		"a refusal is newer than the list":     {gpu("b", 32768), func(r *cluster.Claim) { refuse(r, "b", 4096) }, "a"},
+		"the GPU may rescue it":                {cpu("b", 32768), func(r *cluster.Claim) { refuse(r, "a", 8192) }, "a"},
+		"the rescue has failed":                {cpu("b", 32768), rescued, "b"},
+		"an agent compacts instead of waiting": {cpu("b", 32768), agent, "a"},
+		"the other GPU truncates less":         {gpu("b", 16384), rescued, "b"},
+	} {
+		r := promptOfTokens(20_000)
+		tc.history(r)
+		expectChoice(t, scheduler(t, Default(), gpu("a", 8192), tc.other), r, tc.want, name)
+	}
+}
+
+func TestARefusedPromptStaysOnlyIfNoOtherNodeHoldsIt(t *testing.T) {
+	for otherWindow, stays := range map[int]bool{4096: true, 65536: false} {
+		a := withWindow(loaded(ready("a", "m"), "m", 0), 10240)
+		s := scheduler(t, Default(), a, withWindow(ready("b", "m"), otherWindow))
+		r := promptOfTokens(9000)
+		lease := s.Try(r, mains("b"))
+
+		refuse(r, "a", 8192)
+		if got := lease.Context.IsStillChosen(r, nil); got != stays {
+			t.Errorf("beside a window of %d: the prompt stays: %t, want %t", otherWindow, got, stays)
+		}
 	}
 }
 
@@ -117,41 +161,14 @@ func TestAnEarlierVersionsSystemPromptDoesNotLengthenAPrompt(t *testing.T) {
 	}
 }
 
-// keptBesideGrown has two nodes keep the model loaded. The window has grown on "grown", and is still small on "small".
-func keptBesideGrown(t *testing.T, keep func(*cluster.Node)) *Scheduler {
-	grown, small := slots(growing(ready("grown", "m"), 32768), 1), slots(growing(ready("small", "m"), 32768), 1)
-	keep(grown)
-	keep(small)
-	grown.Loaded[0].ContextLength = 16384
-	return scheduler(t, Default(), grown, small)
-}
-
-func pin(n *cluster.Node) { keepInVRAM(n, "m", 2*keptForever) }
-
-func TestAWindowGrowsHoweverItsModelIsKeptLoaded(t *testing.T) {
-	for name, keep := range map[string]func(*cluster.Node){
-		"for an hour": func(n *cluster.Node) { keepInVRAM(n, "m", time.Hour) },
-		"pinned":      pin,
-		"preloaded": func(n *cluster.Node) {
-			keepInVRAM(n, "m", time.Hour)
-			n.Preload = []string{"m:latest"}
-		},
-	} {
-		t.Run(name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				s := keptBesideGrown(t, keep)
-				s.Try(promptOfTokens(12_000), nil)
-				if lease := s.Try(promptOfTokens(12_000), nil); lease == nil || lease.Node.ID != "small" {
-					t.Error("the second long prompt does not go to the idle node")
-				}
-			})
-		})
-	}
-}
-
 func TestAClientsOwnOptionsDoNotCostASecondNodeItsPin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := keptBesideGrown(t, pin)
+		pinned := func(name cluster.NodeID, window int) *cluster.Node {
+			n := slots(ready(name, "m"), 1)
+			keepInVRAM(n, "m", 2*keptForever)
+			return withWindow(n, window)
+		}
+		s := scheduler(t, Default(), pinned("large", 16384), pinned("small", 4096))
 		r := prompt(48_000)
 		r.NumCtx = 16384
 		s.Try(r, nil)

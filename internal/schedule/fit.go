@@ -1,9 +1,7 @@
 package schedule
 
 import (
-	"cmp"
 	"slices"
-	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
@@ -132,7 +130,7 @@ func (s *Scheduler) isExcludedByWeight(n *cluster.Node, r *cluster.Claim) bool {
 // hasLessContext reports whether the request would get a smaller context window on the node than it needs.
 func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bool {
 	needed := r.MinContext
-	if r.CanConfirm(replica.Model) {
+	if r.CanConfirm(replica) {
 		// A try can cost a reload and a prefill. If the response would be lost otherwise, it is worth that whatever the odds.
 		if r.Purpose == cluster.ForTakeover && !r.LeavesDrained {
 			return false
@@ -140,8 +138,7 @@ func (s *Scheduler) hasLessContext(replica cluster.Replica, r *cluster.Claim) bo
 		needed = min(needed, s.model(r.Key()).likelyTokens(r))
 	}
 
-	b := bid{Target: replica.Target, model: replica.Model, stats: s.engineState(replica.ID()).statsOf(r.Key())}
-	context := cmp.Or(windowOf(&b, r, time.Now()).tokens, b.stats.defaultCtx)
+	context := windowOf(replica, r)
 	return context > 0 && context < needed
 }
 
@@ -153,18 +150,4 @@ func hasLabels(n *cluster.Node, labels map[string]string) bool {
 		}
 	}
 	return true
-}
-
-// sameRunner reports whether the loaded model can serve the request as it is. context is its context length, and defaultContext the
-// engine's; 0 means unknown. An Ollama reloads the model for another context length, and for other options of its runner.
-func (stats *modelStats) sameRunner(context, defaultContext int, r *cluster.Claim) bool {
-	switch {
-	case stats.runnerKnown && stats.runner != r.Runner:
-		return false
-	case r.NumCtx > 0:
-		return context == 0 || r.NumCtx == context
-	}
-
-	loadedWithDefault := !stats.runnerKnown || stats.numCtx == 0
-	return loadedWithDefault || context == cmp.Or(defaultContext, stats.defaultCtx)
 }

@@ -26,11 +26,8 @@ func (s *Scheduler) newBid(round *round, replica cluster.Replica, r *cluster.Cla
 		b.state.applyBusy(s.deps.Busy(b.state.id.Name), round.now)
 	}
 
-	// A loaded model does not count as warm if it must be reloaded, either for other options or for a larger window.
 	b.warm = b.stats.isLoaded(round.now) && !b.reloadsFor(r)
-	b.window = windowOf(&b, r, round.now)
-	b.grows = b.warm && s.model(r.Key()).growsFor(&b, r)
-	b.warm = b.warm && !b.grows
+	b.window = windowOf(replica, r)
 
 	b.ejectedFor = max(b.stats.breaker.ejectedFor(round.now), b.stats.avoidUntil.Sub(round.now))
 	if b.isResponsive() {

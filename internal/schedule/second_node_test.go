@@ -56,7 +56,7 @@ func TestASmallModelAvoidsAGPUThatHasOnlyItsHeadroomLeft(t *testing.T) {
 
 func TestAPinnedModelIsReloadedAtOnceForALargerWindowOnTheEntryNode(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		pc := growing(withGPU("self", 12e9), 16384)
+		pc := withWindow(withGPU("self", 12e9), 16384)
 		keepInVRAM(pc, "m", 2*keptForever)
 		s := afterAnEviction(t, pc, withGPU("other", 12e9), 0.2)
 

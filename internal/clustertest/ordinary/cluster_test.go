@@ -1,7 +1,6 @@
 package ordinary
 
 import (
-	"cmp"
 	"context"
 	"fmt"
 	"log/slog"
@@ -30,7 +29,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx/httppool"
 	"github.com/ollamamax/ollamamax/internal/netx/memnet"
 	"github.com/ollamamax/ollamamax/internal/schedule"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // machine is a node like those of internal/node, but without Raft, and with pipes instead of sockets.
@@ -115,10 +113,10 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.windows = local.New(window.Config{Enabled: true, Max: cmp.Or(m.day.maxContext, dayContext)}, local.Deps{
+	m.windows = local.New(local.Deps{
 		Log: log, View: m.view.Load, Engines: m.engine, Own: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
-		Manifest: func(string) []byte { return nil }, HasOtherClients: func(context.Context) bool { return true },
-		MayBeLoading: func(context.Context) bool { return true },
+		HasOtherClients: func(context.Context) bool { return true },
+		MayBeLoading:    func(context.Context) bool { return true },
 	})
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
 		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.windows, Peers: m.peers,

@@ -47,7 +47,7 @@ func (t Truncation) cause() cluster.Cause {
 	var roomiest cluster.Replica
 	largest := -1
 	for _, r := range t.Replicas {
-		if window, _ := r.Window(); r.Serves() && window > largest {
+		if window := r.Window(); r.Serves() && window > largest {
 			roomiest = r
 			largest = window
 		}

@@ -59,7 +59,7 @@ func (e *Engines) TestOutput(ctx context.Context, model string, mayLoad bool) (i
 // testFields returns the body of the test prompt, or why it must not be sent now.
 func (e *Engines) testFields(t cluster.Target, own ownCall, mayLoad bool) ([]rawjson.Field, error) {
 	held, _ := t.Model(own.model)
-	l, isLoaded := t.RunnerOf(own.model)
+	_, isLoaded := t.RunnerOf(own.model)
 
 	// Only a load into an empty engine is sure to evict nothing.
 	loadIsHarmless := mayLoad && len(t.Loaded) == 0
@@ -80,8 +80,8 @@ func (e *Engines) testFields(t cluster.Target, own ownCall, mayLoad bool) ([]raw
 	}
 	sampling := rawjson.With(options, field("num_predict", testTokens), field("temperature", "0"))
 	fields := []rawjson.Field{{Name: "options", Value: sampling}}
-	if l.ContextLength != 0 {
-		fields = optionsField(sampling.Bytes(), l.ContextLength)
+	if tokens := windowToKeep(t, own.model); tokens != 0 {
+		fields = optionsField(sampling.Bytes(), tokens)
 	}
 
 	if !isLoaded {
@@ -113,7 +113,7 @@ func judgeOutput(records []byte) (isGarbage bool, err error) {
 	return false, errors.New("the response broke off")
 }
 
-// ReloadUnlessOwners unloads a model that the cluster has loaded, and loads it again with its window, options and keep-alive. The
+// ReloadUnlessOwners unloads a model that the cluster has loaded, and loads it again with its options and keep-alive. The
 // owner's model is left alone, because a GPU in a bad state may fail to load it again.
 func (e *Engines) ReloadUnlessOwners(ctx context.Context, model string) error {
 	held, _ := e.main().Model(model)
@@ -125,6 +125,5 @@ func (e *Engines) ReloadUnlessOwners(ctx context.Context, model string) error {
 		return nil
 	}
 
-	own := ownCall{model: l.Name, options: e.status(keyOf(held)).OptionsForLoad(), forCluster: true}
-	return e.reload(ctx, own, l.ContextLength, KeepAliveOf(l, time.Now()))
+	return e.reload(ctx, e.callLike(l), KeepAliveOf(l, time.Now()))
 }

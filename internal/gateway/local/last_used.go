@@ -58,8 +58,3 @@ func (e *Engines) recordUse(model string, now time.Time) (changed bool) {
 	e.lastUsed = uses[:min(len(uses), cluster.MaxUses)]
 	return true
 }
-
-// wasUsed reports whether a model is in lastUsed. The caller holds the lock.
-func (e *Engines) wasUsed(model string) bool {
-	return slices.ContainsFunc(e.lastUsed, func(u cluster.Use) bool { return u.Name == model })
-}

@@ -8,7 +8,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/cluster/abilitytest"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // Ollama lists a model for a moment after it has responded to the unload.
@@ -18,7 +17,7 @@ func TestAModelThatIsBeingUnloadedIsNotInUse(t *testing.T) {
 			Engine: &cluster.Engine{Kind: cluster.Ollama, Abilities: abilitytest.Of(cluster.Ollama), Condition: cluster.EngineReady},
 			Models: []cluster.Model{{Name: "m:latest", Digest: "1"}},
 		}
-		e := New(window.Config{}, Deps{})
+		e := New(Deps{})
 		usesAfterLook := func(expiresIn time.Duration) int {
 			node.Loaded = []cluster.Loaded{{Name: "m:latest", ExpiresAt: time.Now().Add(expiresIn)}}
 			e.Describe(node)

@@ -19,11 +19,18 @@ const LoadTimeout = 10 * time.Minute
 
 // ownCall is a call that the node itself makes.
 type ownCall struct {
-	model   string
-	options string // see residency.Round
+	model    string
+	options  string // see residency.Choice
+	hasTools bool   // the model is loaded for a request with tools
 	// forCluster makes a model that it loads the cluster's. Other calls may reload one of the owner's models, which must remain the owner's.
 	forCluster bool
 	isAdmitted bool // it carries out a residency.Load
+}
+
+// callLike returns a call that loads a model with the options of a loaded one, and for the same owner.
+func (e *Engines) callLike(l cluster.Loaded) ownCall {
+	runner := e.status(keyIn(e.main(), l))
+	return ownCall{model: l.Name, options: runner.ChoiceForLoad().Options, forCluster: runner.IsClusters}
 }
 
 // object returns the body to which the call's other fields are added.
@@ -36,8 +43,8 @@ func (own ownCall) object() rawjson.Value {
 func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duration) error {
 	// An earlier load whose connection broke may have succeeded.
 	e.refresh(ctx)
-	loaded, _ := e.main().LoadedModel(cluster.CanonicalModel(model))
-	return e.load(ctx, ownCall{model: model, forCluster: true}, loaded.ContextLength, keepAlive)
+	tokens := windowToKeep(e.main(), cluster.CanonicalModel(model))
+	return e.load(ctx, ownCall{model: model, forCluster: true}, tokens, keepAlive)
 }
 
 // Unload has the main engine unload a model.
@@ -45,17 +52,20 @@ func (e *Engines) Unload(ctx context.Context, model string) error {
 	return e.sendOwn(ctx, dialect.GenerateRoute, ownCall{model: model}, field("keep_alive", "0"))
 }
 
-// Reload has the main engine unload a model and load it again, with the same window and for as long as it would have stayed.
+// Reload has the main engine unload a model and load it again, for as long as it would have stayed.
 func (e *Engines) Reload(ctx context.Context, l cluster.Loaded) error {
 	keepAlive := KeepAliveOf(l, time.Now())
 	if keepAlive == 0 {
 		// No more than Ollama's default is left. The model gets that rest, but at least a minute.
 		keepAlive = max(time.Until(l.ExpiresAt), time.Minute)
 	}
-	return e.reload(ctx, ownCall{model: l.Name}, l.ContextLength, keepAlive)
+	return e.reload(ctx, ownCall{model: l.Name}, keepAlive)
 }
 
-func (e *Engines) reload(ctx context.Context, own ownCall, tokens int, keepAlive time.Duration) error {
+// reload keeps a window that a client has named. Any other is Ollama's to choose again, because the old one may no longer fit.
+func (e *Engines) reload(ctx context.Context, own ownCall, keepAlive time.Duration) error {
+	held, _ := e.main().Model(cluster.CanonicalModel(own.model))
+	tokens := e.status(keyOf(held)).NumCtx
 	if err := e.Unload(ctx, own.model); err != nil {
 		return err
 	}
@@ -64,9 +74,13 @@ func (e *Engines) reload(ctx context.Context, own ownCall, tokens int, keepAlive
 
 func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main() }
 
-// load loads a model with a window of so many tokens, or with its default if that is 0.
+// load loads a model with a window of so many tokens, or with the one that Ollama chooses if that is 0.
 func (e *Engines) load(ctx context.Context, own ownCall, tokens int, keepAlive time.Duration) error {
 	fields := append(keepAliveField(keepAlive), optionsField(own.object().Get("options"), tokens)...)
+	if own.hasTools {
+		return e.sendOwn(ctx, dialect.ChatRoute, own, append(fields, anyTool)...)
+	}
+
 	err := e.sendOwn(ctx, dialect.GenerateRoute, own, fields...)
 	if err == nil || ctx.Err() != nil {
 		return err

@@ -22,6 +22,8 @@ const (
 	maxTexts = 8192
 )
 
+var hashSeed = maphash.MakeSeed()
+
 // hashPrompt returns the call's prompt, or nil if it must not be compared with others.
 func (v *visit) hashPrompt() *checkpoint.Prompt {
 	owner, hasOwner := v.owner()
@@ -41,7 +43,7 @@ func (v *visit) hashPrompt() *checkpoint.Prompt {
 	tools := fields.Get("tools")
 	lead := hashTools(tools)
 	if v.held.OwnText > 0 {
-		lead += maphash.String(fingerprintSeed, v.held.Digest)
+		lead += maphash.String(hashSeed, v.held.Digest)
 	}
 	prompt.AddOpaque(lead, len(tools)+v.held.OwnText)
 
@@ -64,7 +66,7 @@ func (v *visit) hashPrompt() *checkpoint.Prompt {
 func hashTools(tools rawjson.Value) (sum uint64) {
 	tools.Strings(func(key rawjson.Escaped, value rawjson.Value) {
 		if key.Is("name") || key.Is("description") {
-			sum += maphash.String(fingerprintSeed, value.Inside().String())
+			sum += maphash.String(hashSeed, value.Inside().String())
 		}
 	})
 	return sum

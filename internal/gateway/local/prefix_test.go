@@ -27,8 +27,8 @@ func TestABranchIsFoundAcrossAPIFormats(t *testing.T) {
 		for _, later := range formats {
 			var tracker checkpoint.Tracker
 			tracker.Started()
-			one := new(renderer).visit(t, earlier.route, "m", fmt.Sprintf(earlier.fields, system, "请回答这个问题：一"))
-			two := new(renderer).visit(t, later.route, "m", fmt.Sprintf(later.fields, system, ` \u8bf7回答这个问题：二`))
+			one := newVisit(t, earlier.route, "m", fmt.Sprintf(earlier.fields, system, "请回答这个问题：一"))
+			two := newVisit(t, later.route, "m", fmt.Sprintf(later.fields, system, ` \u8bf7回答这个问题：二`))
 
 			tracker.Arrive(one.hashPrompt(), checkpoint.Situation{})
 			_, place := tracker.Arrive(two.hashPrompt(), checkpoint.Situation{CanSend: true})
@@ -71,7 +71,7 @@ func TestAPrefixCountsAsProcessedForItsRequest(t *testing.T) {
 func TestAPromptOfVeryManyTextsIsNotCompared(t *testing.T) {
 	for texts, want := range map[int]bool{maxTexts: true, maxTexts + 1: false} {
 		fields := `"messages":[{"role":"user","content":[` + strings.Repeat(`"a",`, texts-1) + `"a"]}]`
-		if got := new(renderer).visit(t, dialect.ChatRoute, "m", fields).hashPrompt() != nil; got != want {
+		if got := newVisit(t, dialect.ChatRoute, "m", fields).hashPrompt() != nil; got != want {
 			t.Errorf("got a prompt of %d texts compared: %t, want %t", texts, got, want)
 		}
 	}
@@ -92,7 +92,7 @@ func TestABranchIsFoundInClaudeCodesBillingHeader(t *testing.T) {
 	var place *checkpoint.Place
 	tracker.Started()
 	for conversation := range 2 {
-		v := new(renderer).visit(t, dialect.MessagesRoute, "m", fmt.Sprintf(fields, strings.Repeat("Be brief. ", 300), conversation))
+		v := newVisit(t, dialect.MessagesRoute, "m", fmt.Sprintf(fields, strings.Repeat("Be brief. ", 300), conversation))
 		_, place = tracker.Arrive(v.hashPrompt(), checkpoint.Situation{CanSend: true})
 	}
 	if place == nil || place.Text != 0 {

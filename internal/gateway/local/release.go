@@ -120,7 +120,7 @@ func (e *Engines) recheck(ctx context.Context, key string) (l cluster.Loaded, wh
 	return l, e.whyKept(t, l)
 }
 
-// noteRunningResponse finds out whether the model is responding to another program, which no route tells. It sends a call without a
+// noteRunningResponse finds out whether the model is responding to another program, which an Ollama before 0.41 does not tell. It sends a call without a
 // prompt. If the expiry does not move after that, the model has not become idle, so a response is still running.
 func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster.Loaded) error {
 	// The call would load the new version. An unload does not cut a response of the old one short, because Ollama waits for its end.
@@ -128,23 +128,20 @@ func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster
 		return nil
 	}
 
-	held, _ := e.main().Model(cluster.CanonicalModel(l.Name))
-	e.mu.Lock()
 	// If the runner has other options than the model's own, the call would reload it. Another program's prompt would have
 	// reloaded it too, so none is running.
-	reloads := e.runnerOf(key).options != held.OwnOptions
-	e.mu.Unlock()
-	if reloads {
+	if e.status(key).Options != "" {
 		return nil
 	}
 
-	if err := e.load(ctx, ownCall{model: l.Name}, l.ContextLength, 0); err != nil {
+	tokens := windowToKeep(e.main(), cluster.CanonicalModel(l.Name))
+	if err := e.load(ctx, ownCall{model: l.Name}, tokens, 0); err != nil {
 		return err
 	}
 
 	periodic.Sleep(ctx, residency.IdleLag)
 	after, _ := e.recheck(ctx, key)
-	if after.ExpiresAt.Equal(l.ExpiresAt) {
+	if after.ExpiresAt.Equal(l.ExpiresAt) || after.IsInUse() {
 		e.tell(residency.UsedDirectly{Key: key})
 	}
 	return nil

@@ -30,9 +30,5 @@ func (r *reranking) release() {
 // isUnloadedAtOnce reports whether Ollama runs with OLLAMA_KEEP_ALIVE=0, and nobody has asked to keep the model.
 func (r *reranking) isUnloadedAtOnce() bool {
 	loaded, _ := r.e.main().RunnerOf(r.Request.Key())
-	runner := r.e.status(keyOf(r.held))
-
-	r.e.mu.Lock()
-	defer r.e.mu.Unlock()
-	return r.e.unloadsAtOnce(0, runner, loaded)
+	return r.e.unloadsAtOnce(keyOf(r.held), loaded)
 }

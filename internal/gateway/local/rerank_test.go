@@ -17,7 +17,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 	"github.com/ollamamax/ollamamax/internal/rerank"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // rerankingOllama has one model, which scores a document with each call. It loads and keeps that model as Ollama does.
@@ -31,14 +30,13 @@ type rerankingOllama struct {
 
 func newRerankingOllama(serverDefault time.Duration) *rerankingOllama {
 	o := &rerankingOllama{serverDefault: serverDefault}
-	o.engines = New(window.Config{}, Deps{
+	o.engines = New(Deps{
 		Log:     slog.New(slog.DiscardHandler),
 		Engines: o,
 		Own:     o,
 		View:    func() *cluster.View { return cluster.NewView(o.node.ID, time.Now(), []*cluster.Node{o.node}) },
 		Refresh: func(context.Context, cluster.Target) { o.list() },
 		Changed: func() {},
-		Publish: func() {},
 	})
 	o.list()
 	o.engines.tell(residency.KeepAliveSeen{KeepAlive: residency.Rounded(serverDefault)})

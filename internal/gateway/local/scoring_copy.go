@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	ollama "github.com/ollama/ollama/types/model"
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -64,7 +65,6 @@ func (c Call) instead(route string, body rawjson.Pieces) (Call, error) {
 	c.Fields = &fields
 	c.Body = body
 	c.Length = Length{}
-	c.Parked = nil
 	return c, nil
 }
 
@@ -140,4 +140,13 @@ func (e *Engines) renameCopies(self *cluster.Node) {
 			}
 		}
 	}
+}
+
+// renaming returns a function that replaces a copy's name in a response by the model's. It also replaces the fully qualified
+// name, which Ollama uses in errors.
+func renaming(copyName, model string) func(string) string {
+	escaped := func(name string) string { return string(rawjson.Quote(name).Inside()) }
+	fullCopy := ollama.ParseName(copyName).String()
+	fullModel := ollama.ParseName(model).String()
+	return strings.NewReplacer(fullCopy, escaped(fullModel), copyName, escaped(model)).Replace
 }

@@ -66,8 +66,7 @@ func (v *visit) admitSpeedProbe() error {
 		return ErrNotSpare
 	}
 
-	held, _ := v.target.Model(v.Request.Key())
-	afterOwnCall := !v.e.status(keyOf(held)).IsSettled
+	afterOwnCall := !v.e.status(keyOf(v.held)).IsSettled
 
 	// A request without a prompt counts as a load, so it reaches only an empty engine.
 	p := Probe{Model: v.Request.Key(), Loads: v.lacksPrompt(), IsIdle: v.e.deps.IsIdle(v.ctx, afterOwnCall)}

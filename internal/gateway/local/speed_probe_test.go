@@ -8,7 +8,6 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
-	"github.com/ollamamax/ollamamax/internal/window"
 )
 
 // While Ollama loads the owner's model, its list is empty and its GPU idle. A load that it queues meanwhile may evict that model.
@@ -19,7 +18,7 @@ func TestABackgroundLoadIsRefusedWhileTheOwnerMayBeLoadingAModel(t *testing.T) {
 		t.Fatal(err)
 	}
 	for mayBeLoading, want := range map[bool]error{false: nil, true: ErrNotSpare} {
-		e := New(window.Config{}, Deps{
+		e := New(Deps{
 			View:         func() *cluster.View { return cluster.NewView(self.ID, time.Now(), []*cluster.Node{self}) },
 			Refresh:      func(context.Context, cluster.Target) {},
 			IsIdle:       func(context.Context, bool) bool { return true },

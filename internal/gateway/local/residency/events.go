@@ -11,26 +11,12 @@ type Event interface {
 	apply(*State, time.Time)
 }
 
-// The events of a call, in their order. A call has one or more rounds, each of which begins with Arrived.
+// The events of a call, in their order.
 type (
-	// Arrived asks for a round. The answer is Send or AwaitIdle. Without either, the call arrives again after the next Retry.
-	Arrived struct {
-		Call *Call
-		Round
-	}
-	// Stalled says that AwaitIdle takes long, so that later calls may overtake this one.
-	Stalled struct{ Call *Call }
-	// Prepares says that the call loads its model or has its prompt counted, so that the model must stay loaded until Prompted.
-	Prepares struct{ Call *Call }
-	// Prompted says that the call's preparations are over, and that its prompt is being sent.
-	Prompted struct{ Call *Call }
-	// Responded says that Ollama has responded to the round's load or prompt.
-	Responded struct {
-		Call     *Call
-		IsLoaded bool
-	}
-	// Repeats ends a round that another one follows.
-	Repeats struct{ Call *Call }
+	// Arrived says that a call is about to be sent. The answer is Send.
+	Arrived struct{ Call *Call }
+	// Responded says that Ollama has responded, so that a load is over.
+	Responded struct{ Call *Call }
 	// Ended says that the response is over, or that the call has failed or was cancelled.
 	Ended struct{ Call *Call }
 )
@@ -48,13 +34,9 @@ type (
 		Began time.Time // when the list was asked for
 		// MayLoad is false while the node is reserved.
 		MayLoad bool
-		// Fits reports whether a model, with its default window, is expected to fit beside those in use.
-		Fits func(model string) bool
 	}
 	// KeepAliveSeen has the keep-alive of a model that was loaded without one, which is OLLAMA_KEEP_ALIVE.
 	KeepAliveSeen struct{ KeepAlive time.Duration }
-	// LimitSeen says that Ollama keeps no more models loaded than now.
-	LimitSeen struct{}
 	// UsedDirectly says that a runner is responding to another program.
 	UsedDirectly struct{ Key string }
 	// Preloaded says that a runner is meant to stay loaded for everybody.
@@ -78,48 +60,31 @@ type Entry struct {
 // Action is something for the caller of Step to do. It has one of the following types.
 type Action interface{ isAction() }
 
-// The actions for the call that the event is about.
+// The actions.
 type (
-	// Send lets the round begin.
+	// Send says how the call that has arrived goes to Ollama.
 	Send struct {
 		WithoutKeepAlive bool // the call's keep_alive must be removed
 		StartsRunner     bool // Ollama has to load the model
 		Loads            bool // it may have to
 	}
-	// AwaitIdle has the call wait for the runner's responses to other programs, and then arrive again.
-	AwaitIdle struct{}
-	// Park gives the slot of a waiting call back to the scheduler.
-	Park struct{}
-)
-
-// The other actions.
-type (
-	// Retry has all waiting calls arrive again.
-	Retry struct{}
 	// List asks for a Listed and a Checked.
 	List struct{}
 	// WakeAt asks for a Tick.
 	WakeAt struct{ At time.Time }
-	// Load sends a call without a prompt, which sets a keep-alive. The call is already admitted, and needs only Responded and Ended.
+	// Load sends a call without a prompt, which sets a keep-alive. The call is already admitted, and needs only Ended.
 	Load struct {
 		Call *Call
-		Round
-		Why Cause
+		Why  Cause
 		// IsLoaded says that the runner is there, so that nothing is loaded.
 		IsLoaded bool
 	}
 	// NoteUse records that another program has used a model.
 	NoteUse struct{ Model string }
-	// NoteShrunk records that another program has reloaded a grown model with a smaller window.
-	NoteShrunk struct{ Key, Model string }
 )
 
-func (Send) isAction()       {}
-func (AwaitIdle) isAction()  {}
-func (Park) isAction()       {}
-func (Retry) isAction()      {}
-func (List) isAction()       {}
-func (WakeAt) isAction()     {}
-func (Load) isAction()       {}
-func (NoteUse) isAction()    {}
-func (NoteShrunk) isAction() {}
+func (Send) isAction()    {}
+func (List) isAction()    {}
+func (WakeAt) isAction()  {}
+func (Load) isAction()    {}
+func (NoteUse) isAction() {}

@@ -20,10 +20,10 @@ func (s *State) noteChange(r *runner) {
 func (s *State) isCurrent(r *runner) bool { return r.changed <= s.listed && !r.isLoading() }
 
 // NeedsList reports whether a call should wait for a new list, because its model may not be loaded. The owner may have loaded it a moment
-// ago, or pinned one that a larger window would evict.
+// ago.
 func (s *State) NeedsList(key string) bool {
 	r := s.find(key)
-	mayHaveEvicted := func(other *runner) bool { return other != r && (!s.isCurrent(other) || other.reloader != nil) }
+	mayHaveEvicted := func(other *runner) bool { return other != r && !s.isCurrent(other) }
 	mayBeGone := !r.isListed() || s.keepAliveOf(r) == AtOnce || r.atRisk != nil
 	return mayBeGone || slices.ContainsFunc(s.runners, mayHaveEvicted)
 }
@@ -35,92 +35,43 @@ func (e Listed) apply(s *State, now time.Time) {
 
 	for _, r := range s.loaded() {
 		if !slices.ContainsFunc(e.Entries, func(entry Entry) bool { return entry.Key == r.key }) {
-			s.noteAbsence(r, now)
+			r.ExpiresAt = time.Time{}
 		}
 	}
 	for _, entry := range e.Entries {
-		s.follow(s.record(entry.Key), entry, now)
+		s.follow(s.record(entry.Key), entry, len(e.Entries) > 1, now)
 	}
 	for _, r := range s.runners {
 		s.followRisk(r, now)
 	}
-	s.hasList = true
 }
 
-// noteAbsence records that the list no longer shows a runner.
-func (s *State) noteAbsence(r *runner, now time.Time) {
-	// The expiry that was listed is outdated if a call has used the runner since.
-	hasExpired := !now.Before(r.ExpiresAt) && r.EndedAt.Before(r.ExpiresAt) && r.isUnwanted()
-	switch {
-	case r.isLoading():
-		// The runner that replaces it does not inherit its keep-alive.
-		r.KeepAlive = 0
-	case hasExpired:
-		r.Grown = 0
-	}
-
-	r.ExpiresAt = time.Time{}
-	r.absentAt = now
-	r.busySince = time.Time{}
-}
-
-// isGoneForGood reports whether a runner has expired, or would have by now. Until then, its Grown shows which window was evicted.
+// isGoneForGood reports whether a runner has expired, or would have by now.
 func (s *State) isGoneForGood(r *runner, now time.Time) bool {
 	return !s.mayBeLoaded(r) && r.isUnwanted() && now.Sub(r.UsedAt) > r.KeepAlive
 }
 
 // follow updates a runner from its entry in the list.
-func (s *State) follow(r *runner, entry Entry, now time.Time) {
+func (s *State) follow(r *runner, entry Entry, hasNeighbors bool, now time.Time) {
 	if isNew := r.Model == ""; isNew {
 		r.Runner = entry.Before
 		r.UsedAt = now
+	} else if !r.isListed() {
+		// A new process does not inherit the old one's keep-alive.
+		r.KeepAlive = 0
 	}
-	if !r.isListed() {
-		s.measureLoad(r, now)
-		s.noteReturn(r, now)
+
+	// A reload can be too quick for the list to show the runner's absence.
+	if !r.isListed() || r.window != entry.ContextLength {
+		r.HadNeighbors = hasNeighbors
 	}
+	r.window = entry.ContextLength
 	r.Model = entry.Name
 	r.onCPU = entry.OnCPU
-	wanted := cmp.Or(s.pendingFor(r), r.KeepAlive)
 
 	// Another engine may list no expiry.
 	expiresAt := cmp.Or(entry.ExpiresAt, time.Unix(0, 0))
 	if !expiresAt.Equal(r.ExpiresAt) {
 		s.followExpiry(r, expiresAt, now)
-	}
-	if r.changed > s.listed {
-		return
-	}
-
-	if entry.ContextLength > 0 && entry.ContextLength < r.Grown {
-		s.noteDirectReload(r, entry.ContextLength, wanted)
-	}
-	if !r.holdsWindow && !r.isLoading() {
-		r.Window = entry.ContextLength
-	}
-}
-
-// noteReturn records that the list shows a runner which it did not show before.
-func (s *State) noteReturn(r *runner, now time.Time) {
-	// A runner is absent during another program's reload too. Otherwise it was stopped or evicted, and that has ended its keep-alive.
-	wasReloading := now.Sub(r.absentAt) <= 2*r.loadTook+ListLag && s.newRunnerAt.Before(r.absentAt)
-	if !wasReloading {
-		r.KeepAlive = 0
-	}
-	s.newRunnerAt = now
-}
-
-// noteDirectReload records that another program has replaced a grown window, and with it the keep-alive.
-func (s *State) noteDirectReload(r *runner, window int, lost time.Duration) {
-	r.Grown = 0
-	r.Options = ""
-	r.pending = nil
-	s.do(NoteShrunk{Key: r.key, Model: r.Model})
-
-	// Any other keep-alive than the server's is that program's own choice.
-	sharesRunnerAlone := cmp.Or(r.clientWindow, window) == window
-	if sharesRunnerAlone && r.KeepAlive == s.server.defaultKeepAlive() {
-		r.pending = s.newPending(r, ByDirectReload, lost)
-		r.pending.Window = window
 	}
 }

@@ -62,11 +62,8 @@ func (e Preloaded) apply(s *State, _ time.Time) { s.find(e.Key).noteUser("") }
 func (s *State) followExpiry(r *runner, expiresAt, now time.Time) {
 	keepAlive := Rounded(expiresAt.Sub(now))
 
-	// While the node has calls, only a keep-alive that is longer than any of them explains shows another program. A runner that
-	// the node has just reloaded for another window has the server's keep-alive, which may be any while it is unknown.
-	wasJustReset := !s.isCurrent(r) && r.pending != nil && r.pending.cause == ByWindow
-	hasKnownKeepAlive := !wasJustReset && (r.KeepAlive != 0 || r.mostSent > 0)
-	isComparable := hasKnownKeepAlive || s.server.keepAlive != 0
+	// While the node has calls, only a keep-alive that is longer than any of them explains shows another program.
+	isComparable := r.KeepAlive != 0 || r.mostSent > 0 || s.server.keepAlive != 0
 	isOwnersChoice := isComparable && keepAlive > max(r.KeepAlive, r.mostSent, s.pendingFor(r), s.server.defaultKeepAlive())
 
 	if r.isSettled(now) {
@@ -87,11 +84,10 @@ func (s *State) followExpiry(r *runner, expiresAt, now time.Time) {
 		}
 	}
 
-	if r.firstIn(active) == nil {
+	if len(r.calls) == 0 {
 		r.sent = 0
 	}
 	r.ExpiresAt = expiresAt
 	r.KeepAlive = keepAlive
 	r.UsedAt = now
-	r.mayBeRemainder = !s.hasList
 }

@@ -1,40 +1,38 @@
 package residency
 
 import (
+	"slices"
 	"time"
 )
 
-// A runner's keep-alive is pending if the node has held it back, or if the cluster has caused a reload or an eviction that Ollama alone
-// would not have had. One rule applies it, once, when the runner is idle and a new list has come:
+// A runner's keep-alive is pending if the cluster has caused a reload or an eviction that Ollama alone would not have had. One rule
+// applies it, once, when the runner is idle and a new list has come:
 //
 //   - A runner that is loaded gets the keep-alive from a call without a prompt.
-//   - A pinned model that is gone is loaded again when the whole engine is idle, with its default window if only that fits. So is a
-//     model that Ollama has unloaded only because its keep_alive was held back.
+//   - A pinned model that was evicted is loaded again when the whole engine is idle.
 //
 // A newer keep_alive, a stop and Ollama's restart cancel that. A reserved node loads nothing.
 
-// returnsWithin is the time in which an entry node sends a refused prompt again, or the next request of a resumed job.
-const returnsWithin = time.Second
+const (
+	// returnsWithin is the time in which an entry node sends a refused prompt again, or the next request of a resumed job.
+	returnsWithin = time.Second
+	// idleTimeout is how long the node waits for a runner to become idle. Responses that always overlap never leave it idle.
+	idleTimeout = 5 * time.Minute
+)
 
 // Cause says why a keep-alive is pending. The node logs it.
 type Cause string
 
 // The causes.
 const (
-	HeldBack       Cause = "a request with keep_alive has arrived while the model was busy"
-	ByWindow       Cause = "the node has loaded another context window"
-	ByGrownModel   Cause = "a larger context window has left too little memory for another model"
-	ByDetour       Cause = "a resumed job or an exploration request has evicted the model"
-	ByGuest        Cause = "a guest's request has reloaded the model"
-	ByDirectReload Cause = "a direct request has reloaded the model with a smaller context window"
+	ByDetour Cause = "a resumed job or an exploration request has evicted the model"
+	ByGuest  Cause = "a guest's request has reloaded the model"
 )
 
 // pendingKeepAlive is a keep-alive that a runner should have.
 type pendingKeepAlive struct {
 	Runner // as it was, with the KeepAlive that is pending
 	cause  Cause
-	// onlyExtends says that the keep-alive does not apply if it is shorter than the server's.
-	onlyExtends bool
 	// evictor is the runner whose load has taken this one's place, and may be this one itself. Without one, a runner that is gone was
 	// stopped or evicted as with Ollama alone, and stays gone.
 	evictor *runner
@@ -43,9 +41,6 @@ type pendingKeepAlive struct {
 func (s *State) newPending(r *runner, cause Cause, keepAlive time.Duration) *pendingKeepAlive {
 	p := &pendingKeepAlive{Runner: r.Runner, cause: cause}
 	p.KeepAlive = keepAlive
-
-	isExact := cause == HeldBack || (cause == ByWindow && !r.mayBeRemainder)
-	p.onlyExtends = !isExact
 
 	if r.pending != nil {
 		p.evictor = r.pending.evictor
@@ -57,21 +52,20 @@ func (s *State) newPending(r *runner, cause Cause, keepAlive time.Duration) *pen
 	return p
 }
 
-// pendingFor returns the keep-alive that a runner is yet to get, or 0.
+// pendingFor returns the keep-alive that a runner is yet to get, or 0. Every new runner has the server's.
 func (s *State) pendingFor(r *runner) time.Duration {
-	p := r.pending
-	if p == nil || (p.onlyExtends && p.KeepAlive <= s.server.defaultKeepAlive()) {
+	if r.pending == nil || r.pending.KeepAlive <= s.server.defaultKeepAlive() {
 		return 0
 	}
-	return max(p.KeepAlive, 0)
+	return r.pending.KeepAlive
 }
 
-// watchPins marks the pinned models that a round puts at risk. The next lists show whether it has evicted them.
+// watchPins marks the pinned models that a detour puts at risk. The next lists show whether it has evicted them.
 func (s *State) watchPins(c *Call) {
 	for _, r := range s.runners {
 		isOtherPin := r != c.runner && s.mayBeLoaded(r) && s.isPinned(r)
-		if isOtherPin && c.round.EvictionCause != "" {
-			r.atRisk = s.newPending(r, c.round.EvictionCause, Forever)
+		if isOtherPin && c.IsDetour {
+			r.atRisk = s.newPending(r, ByDetour, Forever)
 			r.atRisk.evictor = c.runner
 		}
 	}
@@ -101,7 +95,7 @@ func (s *State) isDue(r *runner, now time.Time) bool {
 
 	// The runner may still be responding to another program. A server that only imitates Ollama may never move an expiry.
 	if r.ExpiresAt.After(now) {
-		seemsIdle := r.hasBeenIdle() || now.Sub(r.EndedAt) > IdleTimeout
+		seemsIdle := r.hasBeenIdle() || now.Sub(r.EndedAt) > idleTimeout
 		return !r.lacks(s.pendingFor(r)) || (seemsIdle && !s.mayBeAwaited(r))
 	}
 
@@ -117,9 +111,10 @@ func (r *runner) hasBeenIdle() bool {
 	return r.UsedAt.Sub(r.sentAt) >= earliest
 }
 
-// awaitsKeepAlive reports whether an idle runner is about to get another keep-alive, by which Ollama chooses what to evict.
-func (s *State) awaitsKeepAlive(r *runner, now time.Time) bool {
-	return len(r.calls) == 0 && r.lacks(s.pendingFor(r)) && now.Sub(r.EndedAt) < ListLag
+// mayBeAwaited reports whether another model's load may be waiting for a runner inside Ollama. A call for that runner would then load
+// it again afterwards, or hang an Ollama before 0.41 (ollama/ollama#17408).
+func (s *State) mayBeAwaited(r *runner) bool {
+	return slices.ContainsFunc(s.runners, func(other *runner) bool { return other != r && other.isLoading() })
 }
 
 func (e Checked) apply(s *State, now time.Time) {
@@ -130,12 +125,13 @@ func (e Checked) apply(s *State, now time.Time) {
 
 		p := r.pending
 		load := Load{Call: &Call{Key: r.key, KeepAlive: s.pendingFor(r)}, Why: p.cause, IsLoaded: r.ExpiresAt.After(now)}
-		if load.IsLoaded {
-			if r.lacks(load.Call.KeepAlive) {
-				s.restore(load, r.Runner, now)
-			}
-		} else if s.mayReturn(r, e) {
-			s.restore(load, p.asRestored(), now)
+		switch {
+		case load.IsLoaded && r.lacks(load.Call.KeepAlive):
+			load.Call.Choice = r.Choice
+			s.restore(load, r.Runner, now)
+		case !load.IsLoaded && e.MayLoad && s.mayReturn(r):
+			load.Call.Choice = p.ChoiceForLoad()
+			s.restore(load, p.Runner, now)
 		}
 		r.pending = nil
 	}
@@ -146,47 +142,20 @@ func (r *runner) lacks(pending time.Duration) bool {
 	return pending > 0 && Rounded(pending) != r.KeepAlive
 }
 
-// mayReturn reports whether a model that is gone is loaded again.
-func (s *State) mayReturn(r *runner, e Checked) bool {
-	p := r.pending
-	wasAskedFor := s.isPinned(r) || p.cause == HeldBack
-	if !e.MayLoad || p.evictor == nil || !wasAskedFor {
-		return false
-	}
-
-	// It may displace the model that has evicted it, but not one that has been pinned since.
-	mayEvictNewerPin := !p.evictor.isListed() && s.Fullness() != NotFull
-	displaces := p.cause == ByDetour || p.cause == ByWindow
-	return !mayEvictNewerPin && (displaces || e.Fits(p.Model))
+// mayReturn reports whether a model that is gone is loaded again. It may displace the model that has evicted it, but not one that has been
+// pinned since.
+func (s *State) mayReturn(r *runner) bool {
+	evictor := r.pending.evictor
+	return evictor != nil && s.isPinned(r) && (evictor.isListed() || !s.mayBeFullOfPins())
 }
 
-// asRestored returns the runner that replaces a lost one.
-func (p *pendingKeepAlive) asRestored() Runner {
-	restored := p.Runner
-	restored.Options = p.OptionsForLoad()
-	if p.cause == ByGrownModel && p.Grown > 0 {
-		restored.Window = 0
-		restored.Grown = 0
-	}
-	return restored
-}
-
-// restore admits a call that asks for a runner like the given one.
+// restore admits the call of a load, whose runner then belongs to the same users as the given one.
 func (s *State) restore(load Load, like Runner, now time.Time) {
 	c := load.Call
 	c.Model = like.Model
-	c.restores = true
-	s.join(c, now)
+	s.admit(c, now)
 
-	r := c.runner
-	c.round = Round{Window: like.Window, Options: like.Options, ClientWindow: r.clientWindow, Unordered: true}
-	s.send(c, now)
-	c.prepares = true
-	c.promptedAt = now
-	r.Grown = like.Grown
-	r.IsClusters = like.IsClusters
-	r.OnlyUsedBy = like.OnlyUsedBy
-
-	load.Round = c.round
+	c.runner.IsClusters = like.IsClusters
+	c.runner.OnlyUsedBy = like.OnlyUsedBy
 	s.do(load)
 }

@@ -11,9 +11,8 @@ const DefaultKeepAlive = 5 * time.Minute
 
 // server is what loads have shown of Ollama's settings, which no route reports. 0 means unknown.
 type server struct {
-	keepAlive time.Duration // OLLAMA_KEEP_ALIVE
-	// OLLAMA_MAX_LOADED_MODELS is at least mostLoaded.
-	mostLoaded, maxLoaded int
+	keepAlive  time.Duration // OLLAMA_KEEP_ALIVE
+	mostLoaded int           // OLLAMA_MAX_LOADED_MODELS is at least this
 }
 
 // defaultKeepAlive returns the server's keep-alive, or a guess.
@@ -30,8 +29,6 @@ func (e KeepAliveSeen) apply(s *State, _ time.Time) {
 	}
 }
 
-func (LimitSeen) apply(s *State, _ time.Time) { s.server.maxLoaded = len(s.loaded()) }
-
 func (s *State) loaded() []*runner {
 	return slices.DeleteFunc(slices.Clone(s.runners), func(r *runner) bool { return !r.isListed() })
 }
@@ -43,25 +40,9 @@ func (s *State) isPinned(r *runner) bool {
 	return s.wantedBy(r) == Forever && s.server.keepAlive != Forever
 }
 
-// Fullness says whether one more model would evict a pinned one, only because Ollama limits the number of loaded models.
-type Fullness uint8
-
-// The degrees of fullness.
-const (
-	NotFull Fullness = iota
-	MayBeFull
-	Full
-)
-
-// Fullness returns the present Fullness. Ollama evicts pinned models last.
-func (s *State) Fullness() Fullness {
+// mayBeFullOfPins reports whether one more model might evict a pinned one, because Ollama limits the number of loaded models.
+func (s *State) mayBeFullOfPins() bool {
 	loaded := s.loaded()
 	isUnpinned := func(r *runner) bool { return !s.isPinned(r) }
-	if len(loaded) < max(s.server.mostLoaded, 1) || slices.ContainsFunc(loaded, isUnpinned) {
-		return NotFull
-	}
-	if len(loaded) == s.server.maxLoaded {
-		return Full
-	}
-	return MayBeFull
+	return len(loaded) >= max(s.server.mostLoaded, 1) && !slices.ContainsFunc(loaded, isUnpinned)
 }

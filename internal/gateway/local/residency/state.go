@@ -1,18 +1,11 @@
-// Package residency owns what a node knows of the models in its Ollama's memory: which are loaded, who uses them and who waits. It is a
-// state machine without a lock, a clock or I/O. Package local passes it Events, and carries out the Actions that it returns.
+// Package residency owns what a node knows of the models in its Ollama's memory: which are loaded, who uses them, and how long they
+// stay. It is a state machine without a lock, a clock or I/O. Package local passes it Events, and carries out the Actions that it returns.
 //
 // A runner is Ollama's process for a loaded model. A call that needs another context window or other options makes Ollama replace the
 // runner, which is a reload. A model is pinned if a request has asked to keep it loaded for ever.
 //
-// To evict or reload a busy runner, Ollama sets its keep-alive to 0, and loads nothing else until it is gone. If a request with
-// keep_alive reaches that runner meanwhile, Ollama waits for ever (ollama/ollama#17408). Two rules avoid that:
-//
-//   - A reload waits here, and not inside Ollama (order.go).
-//   - A call to a busy runner goes without its keep_alive, which is set once the runner is idle and no other model is
-//     loading (keepalive.go).
-//
-// restore.go sets such keep-alives, and loads the pinned models that the cluster has evicted. list.go follows /api/ps, and ownership.go
-// tells the cluster's models from those of the machine's owner.
+// list.go follows /api/ps, and ownership.go tells the cluster's models from those of the machine's owner. restore.go gives back a
+// keep-alive or a pinned model that only the cluster has taken away.
 package residency
 
 import (
@@ -23,25 +16,20 @@ import (
 const (
 	// IdleLag is how long after a response Ollama may still count its runner as busy.
 	IdleLag = 250 * time.Millisecond
-	// IdleTimeout is how long the node waits for a runner to become idle. Responses that always overlap never leave it idle.
-	IdleTimeout = 5 * time.Minute
 	// tickInterval is how often a Tick is asked for while anything is pending.
 	tickInterval = IdleLag / 2
 )
 
 // State is what is known of one Ollama. The zero value is ready for use.
 type State struct {
-	runners  []*runner
-	arrivals int // the number of calls so far
-	calls    int // the number of those that have not ended
+	runners []*runner
+	calls   int // the number of calls that have not ended
 
-	changes int  // the number of loads and unloads that have ended
-	listed  int  // the number of those that the latest list shows
-	hasList bool // Ollama has listed its models since the node's start
+	changes int // the number of loads and unloads that have ended
+	listed  int // the number of those that the latest list shows
 
-	newRunnerAt time.Time // when a model was last loaded that had no runner
-	endedAt     time.Time // when the last call ended
-	server      server
+	endedAt time.Time // when the last call ended
+	server  server
 
 	tickIsDue bool     // a WakeAt has not been answered yet
 	actions   []Action // the result of the running Step
@@ -52,7 +40,8 @@ func (s *State) Step(now time.Time, e Event) []Action {
 	s.actions = nil
 	e.apply(s, now)
 
-	if !s.tickIsDue && slices.ContainsFunc(s.runners, s.needsTick) {
+	needsTick := func(r *runner) bool { return r.pending != nil || s.awaitsList(r) }
+	if !s.tickIsDue && slices.ContainsFunc(s.runners, needsTick) {
 		s.tickIsDue = true
 		s.do(WakeAt{now.Add(tickInterval)})
 	}
@@ -61,21 +50,11 @@ func (s *State) Step(now time.Time, e Event) []Action {
 
 func (s *State) do(a Action) { s.actions = append(s.actions, a) }
 
-// needsTick reports whether something may have to be done for a runner even if no other event arrives.
-func (s *State) needsTick(r *runner) bool {
-	return r.firstIn(waiting) != nil || r.pending != nil || s.awaitsList(r)
-}
-
-// awaitsList reports whether the next list may tell something new about a runner's window.
-func (s *State) awaitsList(r *runner) bool { return r.changed > s.listed || r.isRegrowing() }
-
-// isRegrowing reports whether a call loads a grown window again. Another program may have replaced that window, and still be ahead of
-// the call in Ollama's queue. The list then shows its runner only for the length of its response.
-func (r *runner) isRegrowing() bool { return r.Grown > 0 && r.isLoading() }
+// awaitsList reports whether the latest list is older than a runner's last load or unload.
+func (s *State) awaitsList(r *runner) bool { return r.changed > s.listed }
 
 func (Tick) apply(s *State, now time.Time) {
 	s.tickIsDue = false
-	s.do(Retry{})
 
 	needsList := func(r *runner) bool { return s.awaitsList(r) || s.isDue(r, now) }
 	if slices.ContainsFunc(s.runners, needsList) {
@@ -88,6 +67,5 @@ func (Restarted) apply(s *State, _ time.Time) {
 	s.server = server{}
 	for _, r := range s.runners {
 		r.forgetKeepAlive()
-		r.Grown = 0
 	}
 }

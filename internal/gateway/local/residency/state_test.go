@@ -11,210 +11,146 @@ type script struct {
 	now time.Time
 }
 
+func newScript() *script { return &script{now: time.Unix(1e9, 0)} }
+
 func (s *script) tell(e Event) []Action { return s.Step(s.now, e) }
+
+func (s *script) entry(model string, window int, keepAlive time.Duration) Entry {
+	return Entry{Key: model, Name: model, ContextLength: window, ExpiresAt: s.now.Add(keepAlive)}
+}
+
+func (s *script) listAll(entries ...Entry) { s.tell(Listed{Entries: entries, Changes: s.Changes()}) }
 
 // list delivers a new list that has one model.
 func (s *script) list(model string, keepAlive time.Duration) {
-	s.tell(Listed{Entries: []Entry{entryOf(model, defaultWindow, s.now.Add(keepAlive))}, Changes: s.Changes()})
+	s.listAll(s.entry(model, 4096, keepAlive))
 }
 
 // serve runs a call from its arrival to its end.
-func (s *script) serve(c *Call, round Round) {
+func (s *script) serve(c *Call) Send {
 	c.Model = c.Key
-	for _, e := range []Event{Arrived{c, round}, Prompted{c}, Responded{c, true}, Ended{c}} {
-		s.tell(e)
-	}
+	send := s.tell(Arrived{c})[0].(Send)
+	s.tell(Responded{c})
+	s.tell(Ended{c})
+	return send
 }
 
-// restores returns the keep-alive that the node sends once the engine is idle, or 0.
-func (s *script) restores(mayLoad bool) time.Duration {
+// restores returns the call that the node sends once the engine is idle, or the zero value.
+func (s *script) restores(mayLoad bool) Call {
 	s.now = s.now.Add(returnsWithin)
-	for _, a := range s.tell(Checked{Began: s.now, MayLoad: mayLoad, Fits: func(string) bool { return true }}) {
+	for _, a := range s.tell(Checked{Began: s.now, MayLoad: mayLoad}) {
 		if load, ok := a.(Load); ok {
-			return load.Call.KeepAlive
+			return *load.Call
 		}
 	}
-	return 0
+	return Call{}
 }
 
-func TestAnEvictedPinReturnsExceptAfterARestartAStopOrAReservation(t *testing.T) {
+func TestAPinThatADetourHasEvictedReturnsExceptAfterARestartAStopOrAReservation(t *testing.T) {
 	for name, tc := range map[string]struct {
+		isDetour  bool
 		meanwhile func(*script)
 		want      time.Duration
 	}{
-		"nothing": {func(*script) {}, Forever},
-		"restart": {func(s *script) { s.tell(Restarted{}) }, 0},
-		"stop":    {func(s *script) { s.serve(&Call{Key: "a", KeepAlive: AtOnce, Stops: true}, Round{Unordered: true}) }, 0},
-		"reservation": {func(s *script) {
-			if got := s.restores(false); got != 0 {
+		"an ordinary request": {false, func(*script) {}, 0},
+		"nothing":             {true, func(*script) {}, Forever},
+		"restart":             {true, func(s *script) { s.tell(Restarted{}) }, 0},
+		"stop":                {true, func(s *script) { s.serve(&Call{Key: "a", KeepAlive: AtOnce, Stops: true}) }, 0},
+		"reservation": {true, func(s *script) {
+			if got := s.restores(false).KeepAlive; got != 0 {
 				t.Errorf("got a load with the keep-alive %v on a reserved node, want none", got)
 			}
 		}, 0},
 	} {
-		s := &script{now: epoch}
+		s := newScript()
 		s.list("a", Forever)
-		s.serve(&Call{Key: "b"}, Round{Window: defaultWindow, EvictionCause: ByDetour})
+		s.serve(&Call{Key: "b", IsDetour: tc.isDetour})
 		s.list("b", DefaultKeepAlive)
 
 		tc.meanwhile(s)
 		s.list("b", DefaultKeepAlive)
-		if got := s.restores(true); got != tc.want {
+		if got := s.restores(true).KeepAlive; got != tc.want {
 			t.Errorf("%s: got the keep-alive %v restored, want %v", name, got, tc.want)
 		}
 	}
 }
 
-func TestAHeldBackKeepAliveYieldsToAnotherProgramsLaterPin(t *testing.T) {
-	for listed, want := range map[time.Duration]time.Duration{DefaultKeepAlive: time.Hour, Forever: 0} {
-		s := &script{now: epoch}
-		s.list("a", DefaultKeepAlive)
-		running := &Call{Key: "a", Model: "a"}
-		s.tell(Arrived{running, Round{Window: defaultWindow}})
-		s.serve(&Call{Key: "a", KeepAlive: time.Hour}, Round{Window: defaultWindow})
-		s.tell(Ended{running})
+func TestARestoredPinNamesOnlyAWindowThatItsClientHasNamed(t *testing.T) {
+	for _, numCtx := range []int{0, 4096} {
+		s := newScript()
+		s.serve(&Call{Key: "a", KeepAlive: Forever, NumCtx: numCtx})
+		s.list("a", Forever)
+		s.serve(&Call{Key: "b", IsDetour: true})
+		s.list("b", DefaultKeepAlive)
 
-		s.now = s.now.Add(IdleLag)
-		s.list("a", listed)
-		if got := s.restores(true); got != want {
-			t.Errorf("with %v in the list: got the keep-alive %v sent, want %v", listed, got, want)
+		if got := s.restores(true); got.Key != "a" || got.NumCtx != numCtx {
+			t.Errorf("got a load of %q with num_ctx %d, want a with %d", got.Key, got.NumCtx, numCtx)
 		}
 	}
 }
 
-func TestAnOutdatedListDoesNotChangeTheWindow(t *testing.T) {
-	s := &script{now: epoch}
-	outdated := Listed{Entries: []Entry{entryOf("a", defaultWindow, epoch.Add(time.Hour))}, Changes: s.Changes()}
-	s.tell(outdated)
-	s.serve(&Call{Key: "a"}, Round{Window: otherWindow, Reloads: true})
+func TestAKeepAliveGoesToABusyRunnerAsItCame(t *testing.T) {
+	s := newScript()
+	s.list("a", DefaultKeepAlive)
+	s.tell(Arrived{&Call{Key: "a", Model: "a"}})
+	s.tell(Arrived{&Call{Key: "b", Model: "b"}})
 
-	s.tell(outdated)
-	if got := s.Status("a", s.now).Window; got != otherWindow {
-		t.Errorf("got the window %d after an outdated list, want %d", got, otherWindow)
-	}
-	s.list("a", time.Hour)
-	if got := s.Status("a", s.now).Window; got != defaultWindow {
-		t.Errorf("got the window %d after a new list, want %d", got, defaultWindow)
+	if got := s.serve(&Call{Key: "a", KeepAlive: Forever}); got != (Send{}) {
+		t.Errorf("got %+v, want the call sent unchanged", got)
 	}
 }
 
-// holdBackPin sends a call with keep_alive -1 right after another one.
-func holdBackPin() *script {
-	s := &script{now: epoch}
-	s.list("a", DefaultKeepAlive)
+// reloadedByGuest returns a script in which a guest with a short keep_alive has just reloaded a pinned model.
+func reloadedByGuest(t *testing.T) *script {
+	s := newScript()
+	s.list("a", Forever)
 	s.now = s.now.Add(time.Minute)
-	s.serve(&Call{Key: "a"}, Round{Window: defaultWindow})
-	s.serve(&Call{Key: "a", KeepAlive: Forever}, Round{Window: defaultWindow})
+	if got := s.serve(&Call{Key: "a", KeepAlive: time.Minute, MayReload: true, Guest: "guest"}); !got.WithoutKeepAlive {
+		t.Errorf("got %+v, want the guest's keep_alive removed", got)
+	}
 	return s
 }
 
-func TestAHeldBackKeepAliveWaitsForAnotherProgramsResponse(t *testing.T) {
-	s := holdBackPin()
-	if got := s.restores(true); got != 0 {
-		t.Errorf("got the keep-alive %v sent before the expiry has moved, want none", got)
-	}
+func TestAPinReturnsAfterAGuestsReloadOnceTheRunnerIsIdle(t *testing.T) {
+	s := reloadedByGuest(t)
+	s.now = s.now.Add(IdleLag)
 	s.list("a", DefaultKeepAlive)
-	if got := s.restores(true); got != Forever {
-		t.Errorf("got the keep-alive %v sent to the idle runner, want the pin", got)
+
+	load := &Call{Key: "b", Model: "b"}
+	s.tell(Arrived{load})
+	if got := s.restores(true).KeepAlive; got != 0 {
+		t.Errorf("got the keep-alive %v restored during another model's load, want none", got)
+	}
+
+	s.tell(Responded{load})
+	if got := s.restores(true).KeepAlive; got != Forever {
+		t.Errorf("got the keep-alive %v restored after the load, want the pin", got)
 	}
 }
 
-func TestAnotherModelsLoadWaitsAMomentForAHeldBackKeepAlive(t *testing.T) {
-	s := holdBackPin()
-	other := Arrived{&Call{Key: "b", Model: "b"}, Round{Window: defaultWindow}}
-	if s.tell(other); other.Call.stage != waiting {
-		t.Error("got the load sent before Ollama knows of the pin, want it to wait")
-	}
-	s.now = s.now.Add(ListLag)
-	if s.tell(other); other.Call.stage != active {
-		t.Errorf("got a load that still waits after %v, want it sent", ListLag)
-	}
-}
-
-func TestNoLoadGetsBetweenTheCountOfAPromptAndThatPrompt(t *testing.T) {
-	s := &script{now: epoch}
-	s.list("a", DefaultKeepAlive)
-	counting := &Call{Key: "a", Model: "a"}
-	s.tell(Arrived{counting, Round{Window: defaultWindow}})
-	s.tell(Prepares{counting})
-
-	other := Arrived{&Call{Key: "b", Model: "b"}, Round{Window: defaultWindow}}
-	if s.tell(other); other.Call.stage != waiting {
-		t.Error("got the load sent during the count, want it to wait")
-	}
-	s.tell(Prompted{counting})
-	s.now = s.now.Add(arrivesWithin)
-	if s.tell(other); other.Call.stage != active {
-		t.Error("got a load that still waits after the prompt, want it sent")
-	}
-}
-
-// OLLAMA_KEEP_ALIVE=-1 makes a new runner look as if another program had pinned it.
-func TestAnUnknownServersKeepAliveDoesNotReplaceTheOneBeforeAReload(t *testing.T) {
-	s := &script{now: epoch}
-	s.tell(Listed{})
-	s.serve(&Call{Key: "a", KeepAlive: time.Hour}, Round{Window: defaultWindow})
+func TestAPinDoesNotReturnAfterItsOwnerHasSentAnotherKeepAlive(t *testing.T) {
+	s := reloadedByGuest(t)
+	s.serve(&Call{Key: "a", KeepAlive: time.Hour})
 	s.list("a", time.Hour)
 
-	s.now = s.now.Add(time.Minute)
-	s.tell(Arrived{&Call{Key: "a", Model: "a"}, Round{Window: largeWindow, Reloads: true, LoadsFirst: true, Grows: true, ByNode: true}})
-	s.list("a", Forever)
-	if got := s.Status("a", s.now).PendingKeepAlive; got != time.Hour {
-		t.Errorf("got the pending keep-alive %v, want an hour", got)
+	if got := s.restores(true).KeepAlive; got != 0 {
+		t.Errorf("got the keep-alive %v restored, want none", got)
 	}
 }
 
-// Ollama generates a few more tokens for a cancelled call, so a load that follows it may wait for a runner that seems idle.
-func TestNoKeepAliveGoesToARunnerWhileAnotherModelLoads(t *testing.T) {
-	s := holdBackPin()
-	s.now = s.now.Add(ListLag)
-	s.list("a", DefaultKeepAlive)
-	load := &Call{Key: "b", Model: "b"}
-	s.tell(Arrived{load, Round{Window: defaultWindow}})
-	if got := s.restores(true); got != 0 {
-		t.Errorf("got the keep-alive %v restored during the load, want none", got)
-	}
-
-	client := &Call{Key: "a", Model: "a", KeepAlive: time.Hour}
-	if got := s.tell(Arrived{client, Round{Window: defaultWindow}}); got[0] != (Send{WithoutKeepAlive: true}) {
-		t.Errorf("got %+v during the load, want the call sent without its keep_alive", got[0])
-	}
-	s.tell(Ended{client})
-
-	s.tell(Responded{load, true})
-	s.list("a", DefaultKeepAlive)
-	if got := s.restores(true); got != time.Hour {
-		t.Errorf("got the keep-alive %v restored after the load, want an hour", got)
-	}
-}
-
-func TestALoadTakesFromItsFirstCallToItsFirstSign(t *testing.T) {
-	const load = 40 * time.Second
-	for name, tc := range map[string]struct {
-		secondArrives time.Duration
-		listedFirst   bool
-	}{
-		"the list follows the first response":  {},
-		"the list precedes the first response": {listedFirst: true},
-		"a call arrives during the load":       {secondArrives: 30 * time.Second},
-	} {
-		s := &script{now: epoch}
-		s.tell(Listed{Changes: s.Changes()})
-		first, second := &Call{Key: "a", Model: "a"}, &Call{Key: "a", Model: "a"}
-		round := Round{Unordered: true, MayReload: true}
-		s.tell(Arrived{first, round})
-		s.now = epoch.Add(tc.secondArrives)
-		s.tell(Arrived{second, round})
-
-		s.now = epoch.Add(load)
-		if tc.listedFirst {
-			s.list("a", DefaultKeepAlive)
-		}
-		s.tell(Responded{first, true})
-		s.tell(Ended{first})
-		s.list("a", DefaultKeepAlive)
-
-		if got := s.Status("a", s.now).LoadTime; got != load {
-			t.Errorf("%s: got a load time of %v, want %v", name, got, load)
+func TestOnlyAModelThatAppearsBesideAnotherHadNeighbors(t *testing.T) {
+	s := newScript()
+	check := func(when string, wantA, wantB bool) {
+		if a, b := s.Status("a", s.now).HadNeighbors, s.Status("b", s.now).HadNeighbors; a != wantA || b != wantB {
+			t.Errorf("%s: got %t for a and %t for b, want %t and %t", when, a, b, wantA, wantB)
 		}
 	}
+
+	s.list("a", time.Hour)
+	s.listAll(s.entry("a", 4096, time.Hour), s.entry("b", 8192, time.Hour))
+	check("after both loads", false, true)
+	s.listAll(s.entry("b", 8192, time.Hour))
+	check("after a has gone", false, true)
+	s.listAll(s.entry("b", 32768, time.Hour))
+	check("after a reload of b", false, false)
 }

@@ -1,0 +1,147 @@
+package local
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
+)
+
+// Ollama silently truncates a prompt that is longer than its context window. If the entry node asks for that, this file finds out
+// beforehand, and refuses the prompt. Ollama itself gives the answer, in a way that depends on the route:
+//
+//   - Its own API refuses a long prompt if the request has truncate: false.
+//   - /v1/messages and /v1/responses refuse it anyway.
+//   - For /v1/chat/completions, it counts the tokens (count.go).
+//
+// Where none of these works, only a prompt with more words than the window has tokens is refused.
+
+// Length is what the entry node knows about a prompt, in tokens. The zero value means that it has sent no length.
+type Length struct {
+	Most      int // an upper bound
+	Least     int // a lower bound, from an earlier refusal
+	IfTooLong Overflow
+}
+
+// Overflow is what happens to a prompt that its window does not hold. Nodes send each other these numbers.
+type Overflow uint8
+
+// The overflows.
+const (
+	LeaveToEngine Overflow = iota // the engine truncates or refuses it, as it does alone
+	Rescue                        // it has been refused; the node tries to get a larger window, and otherwise refuses it again
+	Refuse                        // it is refused, so that the entry node can look for another engine
+)
+
+// Fit is how a prompt has fitted into its context window. The figures are tokens, and 0 means unknown.
+type Fit struct {
+	Window        int           // the window that the prompt got
+	RefusedTokens int           // a lower bound for the length of the prompt, if it was refused
+	Whole         bool          // the prompt was not truncated
+	Loading       time.Duration // the time spent on loads ahead of the prompt
+}
+
+// LeastWindow is assumed for an engine that does not tell its context window.
+const LeastWindow = 512
+
+// sendIfItFits sends the call, or refuses it as its Length asks. It fills in v.report.Fit.
+func (v *visit) sendIfItFits() (*http.Response, error) {
+	fit := &v.report.Fit
+	if !v.target.Engine.Can().Truncates || v.held.MLX() || v.lacksPrompt() {
+		return v.sendRestored(v.withUsage())
+	}
+
+	fit.Window = v.knownWindow()
+	fit.Whole = v.surelyFits(cmp.Or(fit.Window, LeastWindow))
+	out := v.withUsage()
+	isRefusable := false
+	switch {
+	case fit.Whole || !v.mustCheck():
+	case fit.Window > 0 && v.Length.Least >= fit.Window:
+		return v.refusal(v.Length.Least), nil
+	case v.refusesByItself():
+		isRefusable = true
+	case v.isNative():
+		out = v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false")))
+		isRefusable = true
+	default:
+		if tokens := v.measure(); fit.Window > 0 && tokens >= fit.Window {
+			return v.refusal(tokens), nil
+		}
+	}
+
+	resp, err := v.sendRestored(out)
+	if err != nil {
+		return nil, err
+	}
+	return v.judgeResponse(resp, isRefusable), nil
+}
+
+// mustCheck reports whether a long prompt is to be refused. That is not worth a second load if no other engine could take the prompt.
+func (v *visit) mustCheck() bool {
+	isOnlyReplica := len(v.e.deps.View().Replicas(v.Request.Key())) <= 1
+	return v.Length.IfTooLong != LeaveToEngine && !(isOnlyReplica && v.unloadsAfterwards())
+}
+
+// refusesByItself reports whether Ollama refuses the call as it is if its prompt is too long.
+func (v *visit) refusesByItself() bool {
+	return v.Fields.Has(dialect.NoTruncation) || (v.Fields.ExpectsRefusal() && !v.target.Engine.PredatesFitting())
+}
+
+// judgeResponse completes v.report.Fit. It returns the engine's response, or the node's refusal in place of the engine's.
+func (v *visit) judgeResponse(resp *http.Response, isRefusable bool) *http.Response {
+	fit := &v.report.Fit
+	if resp.StatusCode == http.StatusOK {
+		fit.Whole = fit.Whole || isRefusable
+		if !fit.Whole && fit.Window == 0 {
+			fit.Window = v.listedWindow()
+		}
+		return resp
+	}
+
+	text := Peek(resp)
+	if !isRefusable || !cluster.SaysTooLong(text) {
+		return resp
+	}
+	_ = resp.Body.Close()
+
+	tokens, window := lengthsIn(resp.StatusCode, text)
+	fit.Window = cmp.Or(window, v.listedWindow(), fit.Window)
+	return v.refusal(max(tokens, fit.Window, 1))
+}
+
+// listedWindow asks the engine with which window the call's model is loaded now.
+func (v *visit) listedWindow() int {
+	v.refresh()
+	loaded, _ := v.loaded()
+	return loaded.ContextLength
+}
+
+// refusal returns the response that sends a long prompt back to the entry node. No client sees it.
+func (v *visit) refusal(tokens int) *http.Response {
+	fit := &v.report.Fit
+	fit.RefusedTokens = tokens
+
+	body := fmt.Sprintf(`{"error":"request (%d tokens) exceeds the available context size (%d tokens)"}`, tokens, fit.Window)
+	return jsonResponse(http.StatusBadRequest, body)
+}
+
+// surelyFits reports whether the prompt fits a window even if each byte is a token, and its template prints each <, > and & as a JSON
+// escape, as Go's templates do in a tool call.
+func (v *visit) surelyFits(window int) bool {
+	const escapeAdds = len(`\u003c`) - 1
+	most := max(v.Length.Most, v.Request.Tokens(1)+v.held.OwnText)
+	if most >= window {
+		return false
+	}
+
+	for _, piece := range v.Body {
+		most += escapeAdds * (bytes.Count(piece, []byte("<")) + bytes.Count(piece, []byte(">")) + bytes.Count(piece, []byte("&")))
+	}
+	return most < window
+}

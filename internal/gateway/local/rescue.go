@@ -1,0 +1,226 @@
+package local
+
+import (
+	"context"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
+)
+
+// Ollama gives a model the context window that fits at the moment of its load, and keeps that however long the prompts get. A rescue
+// makes room, and has the model loaded again for a prompt that was too long. Ollama still chooses the window. There are two steps:
+//
+//  1. Small idle models with large windows are loaded again with smallWindow, so that Ollama fits the prompt's model into the rest. Their
+//     next request reloads them within the room that they then have, and so evicts nothing.
+//  2. If that is not enough, all idle models are unloaded, except for pinned ones.
+
+const (
+	// smallWindow is what a small model keeps. Ollama would reload it at once for a request with tools if it had less.
+	smallWindow = 16384
+	// muchVRAM is the least gain of free VRAM that is worth a rescue, in bytes.
+	muchVRAM = 1 << 30
+	// unusedVRAM is more than Ollama leaves free on a GPU when memory limits a window.
+	unusedVRAM = 3 << 30
+	// unloadTimeout bounds the wait for unloads, which another program's response can delay.
+	unloadTimeout = 10 * time.Second
+)
+
+// room is what is known of the memory in which a runner's windows were fitted. Engines.mu guards it.
+type room struct {
+	window    int   // the loaded one
+	leastFree int64 // the least free VRAM since its load
+
+	afterShrinking int   // the window that the last step 1 has given, or 0
+	afterUnloading int   // the same for step 2
+	freeAfterwards int64 // the VRAM that was free after that step 2
+}
+
+// follow records a loaded window, and what the GPUs' drivers have reported last.
+func (r *room) follow(window int, reading cluster.VRAMReading) {
+	if window != r.window {
+		r.window = window
+		r.leastFree = math.MaxInt64
+	}
+	r.leastFree = min(r.leastFree, freeIn(reading))
+}
+
+// mayHold reports whether a new load might hold so many tokens. wasCrowded says that the window was fitted beside models that can go.
+func (r *room) mayHold(tokens int, wasCrowded bool, reading cluster.VRAMReading) bool {
+	hasFailedBefore := r.afterUnloading > 0 && tokens >= r.afterUnloading
+	if hasFailedBefore {
+		return freeIn(reading) > r.freeAfterwards+muchVRAM
+	}
+
+	// If much VRAM has stayed free, the limit is the owner's OLLAMA_CONTEXT_LENGTH.
+	wasLimitedByMemory := r.leastFree <= unusedVRAM*int64(len(reading.GPUs))
+	return wasLimitedByMemory && (wasCrowded || freeIn(reading) > r.leastFree+muchVRAM)
+}
+
+func freeIn(reading cluster.VRAMReading) (free int64) {
+	for _, gpu := range reading.GPUs {
+		free += gpu.Free
+	}
+	return free
+}
+
+// rescue tries to get a window that holds the prompt, if the entry node has asked for that.
+func (v *visit) rescue() {
+	if !v.mayBeRescued() || !v.beginRescue() {
+		return
+	}
+
+	// If the client leaves, the models must still come back.
+	began := time.Now()
+	defer func(ctx context.Context) { v.ctx = ctx }(v.ctx)
+	v.ctx = context.WithoutCancel(v.ctx)
+	defer func() { v.report.Fit.Loading += time.Since(began) }()
+
+	tokens := v.Length.Least
+	own, idle, isIdle := v.idleModels()
+	if !isIdle || tokens < own.ContextLength || !v.mayGetMore(idle) {
+		return
+	}
+	v.e.deps.Log.Info("making room for a larger context window", "id", v.Request.ID, "model", v.held.Name, "window", own.ContextLength, "prompt", tokens)
+
+	if small := v.shrinkable(idle); len(small) > 0 {
+		window := v.refit(own, small, true)
+		v.updateRoom(func(r *room) { r.afterShrinking = window })
+		if tokens < window {
+			return
+		}
+	}
+
+	window := v.refit(own, idle, false)
+	free := freeIn(v.readVRAM())
+	v.updateRoom(func(r *room) {
+		r.afterUnloading = max(window, 1)
+		r.freeAfterwards = free
+	})
+}
+
+// mayBeRescued reports whether Ollama fits the call's window into the free memory, and the model could read the whole prompt.
+func (v *visit) mayBeRescued() bool {
+	if v.Length.IfTooLong != Rescue || !v.goesToMainOllama() || v.target.Engine.PredatesFitting() {
+		return false
+	}
+	isLeftToOllama := v.held.OwnContext == 0 && !v.Fields.Has(dialect.OwnContext|dialect.Truncation)
+	return isLeftToOllama && v.generates() && hasLocalRunner(&v.held) && v.Length.Least < v.held.Trained()
+}
+
+// beginRescue waits for other calls' preparations, one of which may be the same rescue, and then holds back all loads. It returns false if
+// the client has left.
+func (v *visit) beginRescue() bool {
+	v.e.mu.Lock()
+	holds := slices.Clone(v.e.holds)
+	v.e.mu.Unlock()
+	v.holdLoads()
+
+	for _, hold := range holds {
+		periodic.Await(v.ctx, hold)
+	}
+	return v.ctx.Err() == nil
+}
+
+// idleModels returns the call's own runner, and the other ones that may be unloaded. isIdle is false unless the model is loaded and no
+// response is running.
+func (v *visit) idleModels() (own cluster.Loaded, others []cluster.Loaded, isIdle bool) {
+	// The refusal itself counts as a use for a moment.
+	isCurrent := v.refresh()
+	if slices.ContainsFunc(v.target.Loaded, cluster.Loaded.IsInUse) {
+		periodic.Sleep(v.ctx, residency.IdleLag)
+		isCurrent = v.refresh()
+	}
+
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	own, isLoaded := v.loaded()
+	others = slices.DeleteFunc(slices.Clone(v.target.Loaded), func(l cluster.Loaded) bool {
+		key := keyIn(v.target, l)
+		held, isListed := v.target.Model(cluster.CanonicalModel(l.Name))
+		return key == keyOf(v.held) || v.e.state.IsPinned(key) || !isListed || key != keyOf(held) || !runsHere(l.Name, held)
+	})
+	isBusy := len(v.e.claimants) > 0 || slices.ContainsFunc(v.target.Loaded, cluster.Loaded.IsInUse)
+	return own, others, isCurrent && isLoaded && !isBusy
+}
+
+// mayGetMore reports whether a new load without the idle models might hold the prompt.
+func (v *visit) mayGetMore(idle []cluster.Loaded) (may bool) {
+	onlyPinsRemain := len(idle) == 0 && len(v.target.Loaded) > 1
+	wasCrowded := v.e.status(keyOf(v.held)).HadNeighbors && !onlyPinsRemain
+	reading := v.readVRAM()
+	v.updateRoom(func(r *room) { may = r.mayHold(v.Length.Least, wasCrowded, reading) })
+	return may
+}
+
+// shrinkable returns the models for step 1. There are none if that step has given too little before.
+func (v *visit) shrinkable(idle []cluster.Loaded) []cluster.Loaded {
+	var window int
+	v.updateRoom(func(r *room) { window = r.afterShrinking })
+	if window > 0 && v.Length.Least >= window {
+		return nil
+	}
+
+	return slices.DeleteFunc(slices.Clone(idle), func(l cluster.Loaded) bool {
+		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
+		// A model with a named window would take it back with its next request.
+		isNamed := held.OwnContext > 0 || v.e.status(keyOf(held)).NumCtx > 0
+		return isNamed || held.MLX() || held.Size > v.held.Size/2 || l.ContextLength <= 2*smallWindow
+	})
+}
+
+// refit unloads the call's runner and some others, loads these again with smallWindow if they are to be kept, and then the call's model.
+// It returns the window that this has got, or 0.
+func (v *visit) refit(own cluster.Loaded, others []cluster.Loaded, keepsOthers bool) int {
+	loads := make([]ownCall, len(others))
+	for i, l := range others {
+		loads[i] = v.e.callLike(l)
+	}
+	load := v.e.callLike(own)
+	load.options = v.runnerOptions()
+	load.hasTools = v.Fields.Has(dialect.Tools)
+
+	now := time.Now()
+	v.unloadAll(append(slices.Clone(others), own))
+	if keepsOthers {
+		for i, l := range others {
+			v.warnOfRescue(v.e.load(v.ctx, loads[i], smallWindow, KeepAliveOf(l, now)))
+		}
+	}
+	v.warnOfRescue(v.e.load(v.ctx, load, 0, KeepAliveOf(own, now)))
+	return v.listedWindow()
+}
+
+// unloadAll unloads models, and waits until their memory is free. Ollama confirms an unload before that.
+func (v *visit) unloadAll(models []cluster.Loaded) {
+	for _, l := range models {
+		v.warnOfRescue(v.e.Unload(v.ctx, l.Name))
+	}
+
+	isListed := func(l cluster.Loaded) bool {
+		_, listed := loadedIn(v.target, keyIn(v.target, l))
+		return listed
+	}
+	for began := time.Now(); time.Since(began) < unloadTimeout; {
+		periodic.Sleep(v.ctx, residency.IdleLag)
+		if v.refresh() && !slices.ContainsFunc(models, isListed) {
+			return
+		}
+	}
+}
+
+func (v *visit) warnOfRescue(err error) {
+	if err != nil {
+		v.e.deps.Log.Warn("cannot make room for a larger context window", "id", v.Request.ID, "model", v.held.Name, "err", err)
+	}
+}
+
+func (v *visit) updateRoom(update func(*room)) {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	update(&v.e.runnerOf(keyOf(v.held)).room)
+}
