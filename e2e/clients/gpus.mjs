@@ -56,7 +56,7 @@ async function realCluster() {
   })
 
   await (await findings).finished()
-  await expect(page.locator('.findings li')).toHaveText([/^pc: Ollama 0\.33\.0 .* Update it to 0\.40 or later\.$/])
+  await expect(page.locator('.findings li')).toHaveText([/^pc: Ollama 0\.33\.0 .* Update it to 0\.41 or later\.$/])
   await expect(page.locator('.findings li')).toBeVisible()
   await check('overview')
   await assertAbsent(page.getByText(/warnings? from ollamamax doctor/), 'the Overview has a needless warning')
