@@ -23,7 +23,9 @@ import (
 const releaseFolders = "../e2e/testdata/releases"
 
 // unneeded has the lines of peers.txt that nodes of the previous release work without, each with the reason.
-var unneeded = map[string]string{}
+var unneeded = map[string]string{
+	"header X-Ollamamax-Urgency": "without it, a request has the usual patience with a busy model",
+}
 
 func TestWhatNodesOfThePreviousReleaseRelyOnIsStillThere(t *testing.T) {
 	files, _ := filepath.Glob(releaseFolders + "/*/peers.txt") // the pattern is well-formed

@@ -16,10 +16,11 @@ func TestABatchExpectsAnEvictionByWhatItsModelNeedsWhenLoaded(t *testing.T) {
 		free  int64
 		want  bool
 	}{
-		"room for the usual window":   {cluster.Model{Size: 600 * mib, Footprint: footprint}, 3000 * mib, false},
-		"no room for a large window":  {cluster.Model{Size: 600 * mib, Footprint: footprint, Context: 32768}, 3000 * mib, true},
-		"no room for the reserve":     {cluster.Model{Size: 600 * mib}, 1500 * mib, true},
-		"a model without a footprint": {cluster.Model{Size: 600 * mib}, 3000 * mib, false},
+		"room for the usual window":       {cluster.Model{Size: 600 * mib, Footprint: footprint}, 3000 * mib, false},
+		"no room for a large window":      {cluster.Model{Size: 600 * mib, Footprint: footprint, OwnContext: 32768}, 3000 * mib, true},
+		"a window that Ollama has fitted": {cluster.Model{Size: 600 * mib, Footprint: footprint, Context: 32768}, 3000 * mib, false},
+		"no room for the reserve":         {cluster.Model{Size: 600 * mib}, 1500 * mib, true},
+		"a model without a footprint":     {cluster.Model{Size: 600 * mib}, 3000 * mib, false},
 	} {
 		n := ollamaWith("a", "e", "1")
 		n.Room = &cluster.Room{Fast: cluster.Memory{Total: 12000 * mib}}

@@ -51,7 +51,8 @@ func (q queued) Acquire(ctx context.Context, r *cluster.Claim, tried []cluster.E
 	}
 	lease, err := q.inOrder.Acquire(ctx, r, tried)
 	if err == nil && q.context > 0 {
-		lease.Context.Tokens, lease.Context.MostTokens, r.TooSmallWindow = q.context, 2*q.context, q.context
+		lease.Context.Tokens, lease.Context.MostTokens = q.context, 2*q.context
+		r.NoteRefusal(cluster.WindowRefusal{Engine: lease.ID(), Window: q.context}, q.context)
 	}
 	return lease, err
 }

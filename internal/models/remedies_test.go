@@ -56,8 +56,8 @@ func TestRemediesUnloadAndLoadModelsOfAnyKind(t *testing.T) {
 		want   []string
 	}{
 		"free memory": {func(m *Models) error { return m.FreeMemory(t.Context()) }, []string{"-unused"}},
-		"reload all":  {func(m *Models) error { return m.Reload(t.Context(), nil) }, []string{"-embed", "+embed 5m0s", "-kept", `+kept -1{"num_ctx":32768}`, "-unused", "+unused 2m0s"}},
-		"reload one":  {func(m *Models) error { return m.Reload(t.Context(), []string{"kept:latest"}) }, []string{"-kept", `+kept -1{"num_ctx":32768}`}},
+		"reload all":  {func(m *Models) error { return m.Reload(t.Context(), nil) }, []string{"-embed", "+embed 5m0s", "-kept", "+kept -1", "-unused", "+unused 2m0s"}},
+		"reload one":  {func(m *Models) error { return m.Reload(t.Context(), []string{"kept:latest"}) }, []string{"-kept", "+kept -1"}},
 	} {
 		engine := &ollama{}
 		m := &Models{deps: Deps{Self: "a", View: func() *cluster.View { return cluster.NewView("a", at, []*cluster.Node{self}) }}}

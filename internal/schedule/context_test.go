@@ -66,6 +66,7 @@ func TestARequestGoesToTheGPUThatHoldsItsWindow(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		small := withWindow(running(withGPU("small", 12e9), 10e9), 4096)
 		large := withWindow(running(withGPU("large", 24e9), 10e9), 4096)
+		small.Models[0].Context, large.Models[0].Context = 16384, 65536
 		s := scheduler(t, Default(), small, large)
 		responseOn(t, s, "small", 20*time.Millisecond)
 		responseOn(t, s, "large", 30*time.Millisecond)

@@ -261,6 +261,7 @@ func TestASilentEngineIsExplained(t *testing.T) {
 
 func TestMinContextExcludesNodesWithLessContext(t *testing.T) {
 	stored, small := ready("a", "m"), loaded(ready("a", "m"), "m", 4096)
+	stored.Models[0].Context = 4096
 	now := small
 	s := scheduling(t, Default(), DefaultQueue(), func() *cluster.View { return cluster.NewView("self", time.Time{}, []*cluster.Node{now}) })
 	if lease := s.Try(prompt(100), nil); lease == nil {

@@ -19,7 +19,8 @@ func (v *visit) measure() int {
 
 	// Only a load shows the window. It is made ahead of the prompt if the last window would not do.
 	mayExceedLast := v.Request.Tokens(dialect.BytesPerToken) >= cmp.Or(v.held.Context, cluster.UsualContext)
-	if fit.Window == 0 && mayExceedLast && v.generates() && v.mayPrepare() {
+	needsLoad := fit.Window == 0 && mayExceedLast && v.generates()
+	if needsLoad && v.mayPrepare() {
 		v.loadAhead()
 		fit.Window = v.knownWindow()
 	}
@@ -40,7 +41,8 @@ func (v *visit) measure() int {
 // A count takes no slot, and leaves the KV cache alone.
 func (v *visit) count() (tokens, window int) {
 	// Ollama counts no images.
-	canCount := !v.target.Engine.PredatesFitting() && v.Request.Images == 0 && v.generates() && v.Body.Len() <= maxConverted
+	isText := v.generates() && v.Request.Images == 0
+	canCount := isText && v.Body.Len() <= maxConverted && !v.target.Engine.PredatesFitting()
 	_, isLoaded := v.loaded()
 	if !canCount || !isLoaded || !v.mayPrepare() {
 		return 0, 0

@@ -58,28 +58,23 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 
 	fit.Window = v.knownWindow()
 	fit.Whole = v.surelyFits(cmp.Or(fit.Window, LeastWindow))
-	out := v.withUsage()
-	isRefusable := false
+	if fit.Whole || !v.mustCheck() {
+		return v.sendAndJudge(v.withUsage(), false)
+	}
+
 	switch {
-	case fit.Whole || !v.mustCheck():
 	case fit.Window > 0 && v.Length.Least >= fit.Window:
 		return v.refusal(v.Length.Least), nil
 	case v.refusesByItself():
-		isRefusable = true
+		return v.sendAndJudge(v.withUsage(), true)
 	case v.isNative():
-		out = v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false")))
-		isRefusable = true
-	default:
-		if tokens := v.measure(); fit.Window > 0 && tokens >= fit.Window {
-			return v.refusal(tokens), nil
-		}
+		return v.sendAndJudge(v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false"))), true)
 	}
 
-	resp, err := v.sendRestored(out)
-	if err != nil {
-		return nil, err
+	if tokens := v.measure(); fit.Window > 0 && tokens >= fit.Window {
+		return v.refusal(tokens), nil
 	}
-	return v.judgeResponse(resp, isRefusable), nil
+	return v.sendAndJudge(v.withUsage(), false)
 }
 
 // mustCheck reports whether a long prompt is to be refused. That is not worth a second load if no other engine could take the prompt.
@@ -93,26 +88,32 @@ func (v *visit) refusesByItself() bool {
 	return v.Fields.Has(dialect.NoTruncation) || (v.Fields.ExpectsRefusal() && !v.target.Engine.PredatesFitting())
 }
 
-// judgeResponse completes v.report.Fit. It returns the engine's response, or the node's refusal in place of the engine's.
-func (v *visit) judgeResponse(resp *http.Response, isRefusable bool) *http.Response {
+// sendAndJudge sends the prompt, and completes v.report.Fit. isRefusable says that the engine refuses it if it is too long. The node's
+// refusal then takes the place of the engine's.
+func (v *visit) sendAndJudge(out *http.Request, isRefusable bool) (*http.Response, error) {
+	resp, err := v.sendRestored(out)
+	if err != nil {
+		return nil, err
+	}
+
 	fit := &v.report.Fit
 	if resp.StatusCode == http.StatusOK {
 		fit.Whole = fit.Whole || isRefusable
 		if !fit.Whole && fit.Window == 0 {
 			fit.Window = v.listedWindow()
 		}
-		return resp
+		return resp, nil
 	}
 
 	text := Peek(resp)
 	if !isRefusable || !cluster.SaysTooLong(text) {
-		return resp
+		return resp, nil
 	}
 	_ = resp.Body.Close()
 
 	tokens, window := lengthsIn(resp.StatusCode, text)
 	fit.Window = cmp.Or(window, v.listedWindow(), fit.Window)
-	return v.refusal(max(tokens, fit.Window, 1))
+	return v.refusal(max(tokens, fit.Window, 1)), nil
 }
 
 // listedWindow asks the engine with which window the call's model is loaded now.

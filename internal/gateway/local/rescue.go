@@ -109,7 +109,8 @@ func (v *visit) mayBeRescued() bool {
 		return false
 	}
 	isLeftToOllama := v.held.OwnContext == 0 && !v.Fields.Has(dialect.OwnContext|dialect.Truncation)
-	return isLeftToOllama && v.generates() && hasLocalRunner(&v.held) && v.Length.Least < v.held.Trained()
+	isChat := v.generates() && hasLocalRunner(&v.held)
+	return isLeftToOllama && isChat && v.Length.Least < v.held.Trained()
 }
 
 // beginRescue waits for other calls' preparations, one of which may be the same rescue, and then holds back all loads. It returns false if
@@ -141,8 +142,9 @@ func (v *visit) idleModels() (own cluster.Loaded, others []cluster.Loaded, isIdl
 	own, isLoaded := v.loaded()
 	others = slices.DeleteFunc(slices.Clone(v.target.Loaded), func(l cluster.Loaded) bool {
 		key := keyIn(v.target, l)
-		held, isListed := v.target.Model(cluster.CanonicalModel(l.Name))
-		return key == keyOf(v.held) || v.e.state.IsPinned(key) || !isListed || key != keyOf(held) || !runsHere(l.Name, held)
+		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
+		isUnloadedByName := key == keyOf(held) && runsHere(l.Name, held)
+		return key == keyOf(v.held) || v.e.state.IsPinned(key) || !isUnloadedByName
 	})
 	isBusy := len(v.e.claimants) > 0 || slices.ContainsFunc(v.target.Loaded, cluster.Loaded.IsInUse)
 	return own, others, isCurrent && isLoaded && !isBusy
@@ -169,7 +171,8 @@ func (v *visit) shrinkable(idle []cluster.Loaded) []cluster.Loaded {
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		// A model with a named window would take it back with its next request.
 		isNamed := held.OwnContext > 0 || v.e.status(keyOf(held)).NumCtx > 0
-		return isNamed || held.MLX() || held.Size > v.held.Size/2 || l.ContextLength <= 2*smallWindow
+		gainsMuch := held.Size <= v.held.Size/2 && l.ContextLength > 2*smallWindow
+		return isNamed || held.MLX() || !gainsMuch
 	})
 }
 

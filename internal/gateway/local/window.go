@@ -28,24 +28,27 @@ func (v *visit) knownWindow() int {
 		return named
 	}
 
-	isLoadDue := v.admitted.Loads && !v.hasLoaded
-	if isLoadDue || (v.call == nil && v.hasOtherWindow()) {
+	if v.isLoadDue() || (v.call == nil && v.hasOtherWindow()) {
 		return 0
 	}
 	loaded, _ := v.loaded()
 	return loaded.ContextLength
 }
 
+// isLoadDue reports whether the main Ollama may have to load the model for the call's prompt.
+func (v *visit) isLoadDue() bool { return v.admitted.Loads && !v.hasLoaded }
+
 // namesSmallerWindow reports whether a client's prompt names a smaller window than the loaded one.
 func (v *visit) namesSmallerWindow() bool {
 	loaded, _ := v.loaded()
-	return !v.own && v.generates() && v.Request.NumCtx > 0 && v.namedWindow() < loaded.ContextLength
+	isClientsPrompt := !v.own && v.generates() && !v.unloads()
+	return isClientsPrompt && v.Request.NumCtx > 0 && v.namedWindow() < loaded.ContextLength
 }
 
 // shareWindow lets a call run in the larger window that is loaded, if its prompt surely fits the one that it names. Ollama would load the
 // model again, and lose its KV cache.
 func (v *visit) shareWindow() {
-	if !v.namesSmallerWindow() || v.unloads() || v.hasOtherOptions() || !v.surelyFits(v.namedWindow()) {
+	if !v.namesSmallerWindow() || v.hasOtherOptions() || !v.surelyFits(v.namedWindow()) {
 		return
 	}
 

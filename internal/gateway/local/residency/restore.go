@@ -146,7 +146,10 @@ func (r *runner) lacks(pending time.Duration) bool {
 // pinned since.
 func (s *State) mayReturn(r *runner) bool {
 	evictor := r.pending.evictor
-	return evictor != nil && s.isPinned(r) && (evictor.isListed() || !s.mayBeFullOfPins())
+	if evictor == nil || !s.isPinned(r) {
+		return false
+	}
+	return evictor.isListed() || !s.mayBeFullOfPins()
 }
 
 // restore admits the call of a load, whose runner then belongs to the same users as the given one.
