@@ -14,7 +14,9 @@ var (
 		// Ollama's parsers, and its check for repetitions
 		`tool call`, `function call`, `function name`, `XML syntax error`, `^expected element type`, `^invalid format$`,
 		`^failed to parse (XML|JSON)`, `^mismatched arg_key`, `^tool '.*' not found`, `Glimmer (function|call|recipient)`,
-		`^(missing|malformed|unterminated) ATEM`, `token repeat limit`,
+		`^(missing|malformed|unterminated) ATEM`, `token repeat limit`, `in call to tool "`, `^expected 'call:'`,
+		`^tool ".*" (is not declared|arguments)`, `^required argument "`, `^empty argument name`,
+		`DeepSeek V4\.1 (parameter|tool)`, `Inkling2 tool`, `^ripple: `,
 		// llama-server, also under Ollama
 		`Failed to parse input at pos`, `produced output that does not match`, `Invalid diff: `, `empty grammar stack`,
 		// the parser for gpt-oss in vLLM and SGLang

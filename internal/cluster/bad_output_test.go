@@ -19,8 +19,19 @@ func TestBadOutputIsToldFromAFailureOfTheEngine(t *testing.T) {
 		"model runner has unexpectedly stopped, check ollama server logs: tool call mismatch": false,
 		"error unmarshalling llama-server response: invalid character 'e'":                    false,
 		"unable to load model: /models/glimmer-tool-call.gguf":                                false,
-		"Compute error.": false,
-		"":               false,
+		`invalid arguments in call to tool "bash": invalid character 'x'`:                     true,
+		"expected 'call:' prefix":                                true,
+		`tool "bash" is not declared`:                            true,
+		`tool "bash" arguments: invalid character 'x'`:           true,
+		`required argument "command" is missing for tool "bash"`: true,
+		"empty argument name":                                    true,
+		"incomplete DeepSeek V4.1 parameter value":               true,
+		"invalid DeepSeek V4.1 tool invocation":                  true,
+		`missing Inkling2 tool name for header "bash"`:           true,
+		"ripple: tool arguments must be a JSON object":           true,
+		"llama-server stream ended without a final response":     false,
+		"Compute error.":                                         false,
+		"":                                                       false,
 	} {
 		if got := SaysBadOutput(message); got != want {
 			t.Errorf("SaysBadOutput(%q) = %t", message, got)

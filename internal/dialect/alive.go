@@ -20,7 +20,7 @@ func (f Form) StreamType() string {
 // The /api formats have no filler that every client skips, because some clients parse each read as JSON. So on those routes, a client
 // gets keep-alives only if it is known to read whole lines, or asks for them in its Accept header, as the web UI does.
 func (f Form) TakesKeepAlives(client http.Header) bool {
-	readsLines := isAgent(client, "ollama", "ollama-python", "ollama-js", "litellm")
+	readsLines := isAgent(client, "ollama", "ollama-agent-cli", "ollama-agent-app", "ollama-python", "ollama-js", "litellm")
 	return !f.isNDJSON() || readsLines || strings.Contains(client.Get("Accept"), "keep-alive=space")
 }
 

@@ -71,6 +71,7 @@ func TestAnEnginesKeepAlivesAreNotTranslated(t *testing.T) {
 func TestOnlyKnownClientsGetKeepAlivesOnOllamasRoutes(t *testing.T) {
 	for agent, want := range map[string]bool{
 		"ollama/0.40.4 (amd64 linux)": true, "ollama-python/0.6.1": true, "ollama-js/0.6.4": true, "litellm/1.80.0": true,
+		"ollama-agent-cli/0.41.2 (arm64 darwin)": true, "ollama-agent-app/0.41.2 (arm64 darwin)": true,
 		"Python/3.11 aiohttp/3.13.5": false, "ollama-rs/0.2": false, "Mozilla/5.0": false, "node": false, "": false,
 	} {
 		client := http.Header{"User-Agent": {agent}}

@@ -10,8 +10,8 @@ const (
 		`mlx runner exited unexpectedly|timeout waiting for mlx runner`
 	// RunnerGone says that the runner is dead, and may have seen a prompt.
 	RunnerGone = `process no longer running|runner has unexpectedly stopped|mlx runner failed`
-	// RunnerBrokeOff says that llama-server died in the middle of a response, which the request itself may have caused.
-	RunnerBrokeOff = `encountered while running the model`
+	// RunnerBrokeOff says that the runner died in the middle of a response, which the request itself may have caused.
+	RunnerBrokeOff = `encountered while running the model|stream ended without a final response`
 
 	// DeadRunner matches all of them.
 	DeadRunner = RunnerNeverStarted + "|" + RunnerGone + "|" + RunnerBrokeOff

@@ -297,15 +297,12 @@ func (r *Request) readOptions(options rawjson.Value) {
 	}
 }
 
-// keepsRunner reports whether Ollama keeps a model loaded when it gets this option. Ollama ignores null, except in num_batch and
-// draft_num_predict, whose mere presence turns off an automatic choice.
+// keepsRunner reports whether Ollama keeps a model loaded when it gets this option.
 func keepsRunner(key rawjson.Escaped, value rawjson.Value) bool {
 	switch string(key) {
-	case "num_batch", "draft_num_predict":
-		return false
 	case "num_gpu":
 		return value.IsNull() || string(value) == "-1"
-	case "main_gpu", "use_mmap", "num_thread":
+	case "num_batch", "main_gpu", "use_mmap", "num_thread":
 		return value.IsNull()
 	}
 	return true

@@ -194,6 +194,14 @@ func (u *understanding) chunk(f Form, data []byte) {
 	if choice.Logprobs != nil {
 		u.logprobs(choice.Logprobs.Content)
 	}
+	// Ollama's type reads empty arguments as "{}", which is wrong for a piece of a call.
+	type calls struct {
+		ToolCalls []struct{ Function struct{ Arguments string } } `json:"tool_calls"`
+	}
+	written := decodeAs[struct{ Choices []struct{ Delta calls } }](u.t, data).Choices[0].Delta.ToolCalls
+	for i, piece := range written {
+		choice.Delta.ToolCalls[i].Function.Arguments = piece.Function.Arguments
+	}
 	for _, piece := range choice.Delta.ToolCalls {
 		if open := u.open[piece.Index]; open != nil {
 			open.Function.Arguments += piece.Function.Arguments

@@ -28,7 +28,8 @@ var changeFields = map[string]rawjson.Names{
 // llama-server and vLLM. Clients often send fields that Ollama ignores, so other fields are removed, and the request goes on.
 var promptFields = rawjson.NewNames(`
 	model runner prompt suffix system template context stream raw format keep_alive images options think truncate shift logprobs
-	top_logprobs _debug_render_only messages tools input dimensions state questions videos verbose all_manifests
+	top_logprobs messages tools input dimensions state questions videos verbose all_manifests
+	_debug_render_only _count_only _reserve_tokens
 
 	stream_options max_tokens max_completion_tokens max_output_tokens seed stop temperature top_p frequency_penalty presence_penalty
 	logit_bias n best_of echo response_format tool_choice parallel_tool_calls functions function_call reasoning reasoning_effort
