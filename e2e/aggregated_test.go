@@ -31,22 +31,26 @@ var wholeRequests = []struct{ name, path, model, body string }{
 	{"completion with log probabilities, as it came", "/v1/completions", "noise", `"max_tokens":40,"logprobs":2`},
 }
 
-// ollamaRequests are more of them. The gateway asks only Ollamas for these as streams.
+// ollamaRequests are more of them, for an Ollama.
 var ollamaRequests = []struct{ name, path, model, body string }{
 	{"chat with tools that the model has not", "/v1/chat/completions", "noise", `"max_tokens":60,"tools":[{"type":"function","function":{"name":"f","parameters":{"type":"object"}}}]`},
 	{"chat that thinks", "/v1/chat/completions", "thinks", `"max_tokens":90,"reasoning_effort":"low"`},
 	{"chat that only thinks", "/v1/chat/completions", "thinks", `"max_tokens":33,"reasoning_effort":"low","logprobs":true`},
 	{"completion that thinks", "/v1/completions", "thinks", `"max_tokens":90`},
-	{"messages", "/v1/messages", "noise", `"max_tokens":60`},
-	{"messages with a stop", "/v1/messages", "noise", `"max_tokens":200,"stop_sequences":["%s"],"system":"Be brief."`},
-	{"messages that think", "/v1/messages", "thinks", `"max_tokens":90,"thinking":{"type":"enabled","budget_tokens":1024}`},
-	{"messages that only think", "/v1/messages", "thinks", `"max_tokens":33,"thinking":{"type":"enabled","budget_tokens":1024},"stream":false`},
-	{"messages without a limit", "/v1/messages", "noise", `"system":"x"`},
-	{"responses", "/v1/responses", "noise", `"max_output_tokens":60`},
-	{"responses with settings", "/v1/responses", "noise", `"max_output_tokens":60,"instructions":"Be brief.","temperature":0,"top_p":0.5,"truncation":"auto","text":{"format":{"type":"text"}},"metadata":{"a":"b"}`},
-	{"responses in JSON", "/v1/responses", "noise", `"max_output_tokens":60,"text":{"format":{"type":"json_schema","name":"n","strict":true,"schema":{"type":"object","properties":{"a":{"type":"string"}},"required":["a"]}}}`},
-	{"responses that think", "/v1/responses", "thinks", `"max_output_tokens":90,"reasoning":{"effort":"low"}`},
-	{"responses that only think", "/v1/responses", "thinks", `"max_output_tokens":33,"reasoning":{"effort":"low","summary":"auto"}`},
+	{"chat with the newer limit", "/v1/chat/completions", "noise", `"max_completion_tokens":50`},
+	{"Ollama's chat", "/api/chat", "noise", `"stream":false,"options":{"temperature":0,"num_predict":60}`},
+	{"Ollama's chat that thinks", "/api/chat", "thinks", `"stream":false,"logprobs":true,"options":{"temperature":0,"num_predict":90}`},
+	{"Ollama's generate", "/api/generate", "thinks", `"stream":false,"logprobs":true,"options":{"temperature":0,"num_predict":90}`},
+	{"messages, as they came", "/v1/messages", "noise", `"max_tokens":60`},
+	{"messages with a stop, as they came", "/v1/messages", "noise", `"max_tokens":200,"stop_sequences":["%s"],"system":"Be brief."`},
+	{"messages that think, as they came", "/v1/messages", "thinks", `"max_tokens":90,"thinking":{"type":"enabled","budget_tokens":1024}`},
+	{"messages that only think, as they came", "/v1/messages", "thinks", `"max_tokens":33,"thinking":{"type":"enabled","budget_tokens":1024},"stream":false`},
+	{"messages without a limit, as they came", "/v1/messages", "noise", `"system":"x"`},
+	{"responses, as they came", "/v1/responses", "noise", `"max_output_tokens":60`},
+	{"responses with settings, as they came", "/v1/responses", "noise", `"max_output_tokens":60,"instructions":"Be brief.","temperature":0,"top_p":0.5,"truncation":"auto","text":{"format":{"type":"text"}},"metadata":{"a":"b"}`},
+	{"responses in JSON, as they came", "/v1/responses", "noise", `"max_output_tokens":60,"text":{"format":{"type":"json_schema","name":"n","strict":true,"schema":{"type":"object","properties":{"a":{"type":"string"}},"required":["a"]}}}`},
+	{"responses that think, as they came", "/v1/responses", "thinks", `"max_output_tokens":90,"reasoning":{"effort":"low"}`},
+	{"responses that only think, as they came", "/v1/responses", "thinks", `"max_output_tokens":33,"reasoning":{"effort":"low","summary":"auto"}`},
 	{"responses in the background, as they came", "/v1/responses", "noise", `"max_output_tokens":60,"background":true`},
 }
 
@@ -61,7 +65,7 @@ func wholeBody(path, model, more, stop string) string {
 	switch {
 	case strings.Contains(more, `"messages"`):
 		ask = `"user":"x"`
-	case path == "/v1/completions":
+	case path == "/v1/completions" || path == "/api/generate":
 		ask = fmt.Sprintf(`"prompt":%q`, wholeQuestion)
 	case path == "/v1/responses":
 		ask = fmt.Sprintf(`"input":%q`, wholeQuestion)
@@ -76,7 +80,11 @@ func wholeBody(path, model, more, stop string) string {
 func wholeResponse(t *testing.T, text string) any {
 	t.Helper()
 	v, err := enginetest.RewriteJSON([]byte(withCached(text)), func(key string, _ any) (any, bool) {
-		return "…", slices.Contains([]string{"id", "created", "created_at", "completed_at", "timings", "prompt_tokens_details", "input_tokens_details", "request_id"}, key)
+		varying := []string{
+			"id", "created", "created_at", "completed_at", "timings", "prompt_tokens_details", "input_tokens_details", "request_id",
+			"prompt_eval_cached_count", "logprob",
+		}
+		return "…", slices.Contains(varying, key) || strings.HasSuffix(key, "_duration")
 	})
 	if err != nil {
 		t.Fatalf("no JSON: %v in %.500s", err, text)
@@ -106,7 +114,7 @@ func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []s
 				t.Errorf("it ends in %q, directly in %q", got[len(got)-1], direct[len(direct)-1])
 			}
 			sent := rec.response(id)
-			streamed := strings.HasPrefix(sent, "data: ") || strings.HasPrefix(sent, "event: ")
+			streamed := strings.HasPrefix(sent, "data: ") || strings.HasPrefix(sent, "event: ") || strings.Contains(sent, `"done":false`)
 			if want := status == 200 && !strings.HasSuffix(tc.name, "came"); streamed != want {
 				t.Errorf("status %d; it was asked for as a stream: %v: %.200s", status, streamed, sent)
 			}
@@ -115,7 +123,7 @@ func compareWhole(t *testing.T, rec *recorder, engine, node string, requests []s
 			}
 		})
 	}
-	if aggregated < len(requests)/2 {
+	if aggregated < len(requests)/3 {
 		t.Errorf("%d of %d answers were folded", aggregated, len(requests))
 	}
 }

@@ -5,8 +5,9 @@ import (
 	"slices"
 )
 
-// Aggregator collects the records of a stream into the body that the engine would send to a non-streaming request. For the Responses
-// API, it builds the body that Ollama would send.
+// Aggregator collects the records of a stream into the body that the engine would send to a
+// non-streaming request. On /v1/messages and /v1/responses it takes only a translation's records,
+// because an engine's own body there cannot be derived from its stream.
 type Aggregator struct {
 	collector      recordCollector
 	form           Form
@@ -46,14 +47,6 @@ func (a *Aggregator) Size() int { return len(a.text) + len(a.thinking) + a.other
 
 // AppendBody appends the body. It may be called once, and appends nothing if nothing was added.
 func (a *Aggregator) AppendBody(b []byte) []byte { return a.collector.appendBody(b) }
-
-// endLine appends a newline if the body imitates Ollama's, because Ollama ends its bodies on /v1 routes with one.
-func endLine(b []byte, ollama bool) []byte {
-	if ollama {
-		b = append(b, '\n')
-	}
-	return b
-}
 
 // appendElements appends the elements of the raw JSON array from to a comma-separated list without brackets.
 func appendElements(to, from []byte) []byte {

@@ -176,7 +176,12 @@ func (c *chunkAggregator) appendBody(b []byte) []byte {
 		c.body.put("usage", c.usage)
 	}
 
-	return endLine(c.body.append(b), ollama)
+	b = c.body.append(b)
+	if ollama {
+		// Ollama ends its bodies on /v1 with a line break.
+		b = append(b, '\n')
+	}
+	return b
 }
 
 // newBuffer returns an empty buffer that is usually large enough for the whole body.

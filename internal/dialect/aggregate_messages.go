@@ -2,7 +2,8 @@ package dialect
 
 import "encoding/json"
 
-// messageAggregator collects the events of Anthropic's Messages API.
+// messageAggregator collects the events of a response that was translated to Anthropic's Messages
+// API.
 type messageAggregator struct {
 	Aggregator
 	message memberList // the body
@@ -47,27 +48,13 @@ func (a *messageAggregator) add(data []byte, _ Event) {
 		}
 
 		b := &a.blocks[e.index]
-		for key, v := range members(e.delta) {
-			switch string(key) {
-			case "partial_json":
-				b.input = append(b.input, escapedText(v)...)
-			case "signature":
-				b.block.set(key, v)
-			}
-		}
+		b.input = append(b.input, escapedText(member(e.delta, "partial_json"))...)
 	case "content_block_stop":
 		if e.index < len(a.blocks) {
 			a.blocks[e.index].stopped = true
 		}
 	case "message_delta":
 		a.delta.merge(e.delta)
-
-		// Ollama repeats all counts here, in the order that they have in its bodies. Its first figure is only an estimate, so it does not
-		// stand in for a missing count.
-		if a.fromOllama() {
-			a.usage = nil
-			a.usage.merge([]byte(`{"input_tokens":0}`))
-		}
 		a.usage.merge(e.usage)
 	}
 }
@@ -83,13 +70,6 @@ func (a *messageAggregator) appendBody(b []byte) []byte {
 		switch m.key {
 		case "content":
 			b = a.appendContent(appendMember(b, m.key, nil))
-
-			// The members that only message_delta has follow the content.
-			for _, m := range a.delta {
-				if a.message.get(m.key) == nil {
-					b = appendMember(b, m.key, m.value)
-				}
-			}
 		case "usage":
 			b = a.usage.append(appendMember(b, m.key, nil))
 		default:
@@ -100,31 +80,19 @@ func (a *messageAggregator) appendBody(b []byte) []byte {
 			b = appendMember(b, m.key, v)
 		}
 	}
-	return endLine(append(b, '}'), a.fromOllama())
+	return append(b, '}')
 }
 
-// fromOllama reports whether the response comes from Ollama, whose message_start has no stop_reason.
-func (a *messageAggregator) fromOllama() bool { return a.message.get("stop_reason") == nil }
-
 func (a *messageAggregator) appendContent(b []byte) []byte {
-	start := len(b)
 	b = append(b, '[')
 	b = a.appendMergedBlock(b, thinkingBlock, "thinking", a.thinking)
 	b = a.appendMergedBlock(b, textBlock, "text", a.text)
 
 	// A call without its end is left out, because it would look like one without arguments.
 	for i := range a.blocks {
-		content := &a.blocks[i]
-		isUnknown := content.kind == unknownBlock && len(content.block) > 0
-		isWholeCall := content.kind == toolBlock && content.stopped
-		if isUnknown || isWholeCall {
+		if content := &a.blocks[i]; content.kind == toolBlock && content.stopped {
 			b = content.append(appendComma(b))
 		}
-	}
-
-	noBlocks := len(b) == start+len("[")
-	if noBlocks && a.fromOllama() {
-		return append(b[:start], "null"...)
 	}
 	return append(b, ']')
 }
@@ -140,18 +108,10 @@ func (a *messageAggregator) appendMergedBlock(b []byte, kind blockKind, key stri
 	return b
 }
 
-// append appends a block that is neither text nor thinking, with its input if that is valid JSON.
+// append appends a tool call. It keeps the empty input of its start unless its arguments are valid
+// JSON.
 func (a *blockAggregator) append(b []byte) []byte {
-	input := unescape(nil, a.input)
-	if !json.Valid(input) {
-		input = nil
-		if a.kind == toolBlock && a.block.get("input") == nil {
-			input = []byte("{}")
-		}
-	}
-
-	if input != nil {
-		a.block.drop("input")
+	if input := unescape(nil, a.input); json.Valid(input) {
 		a.block.put("input", input)
 	}
 	return a.block.append(b)

@@ -52,9 +52,8 @@ func TestAggregatorMakesTheBodyThatItsEngineGives(t *testing.T) {
 	n := 0
 	for _, c := range captures(t) {
 		chunks := c.form == ChatCompletions || c.form == Completions
-		if c.form.isNDJSON() || chunks && !c.usage || c.form == Responses && strings.Contains(c.name, "llama") {
-			// Skip another test's captures, and those that are never aggregated: a stream without counts, and other engines'
-			// responses.
+		if !chunks || !c.usage {
+			// The gateway aggregates only streams with counts. Another test has the lines of /api.
 			continue
 		}
 		n++
@@ -67,7 +66,7 @@ func TestAggregatorMakesTheBodyThatItsEngineGives(t *testing.T) {
 			t.Errorf("%s (-engine +folded): %s", c.name, diff)
 		}
 	}
-	if n < 14 {
+	if n < 7 {
 		t.Errorf("%d captures", n)
 	}
 }
@@ -105,22 +104,5 @@ func TestWhatAnAggregatorHoldsOfASenselessStreamIsBounded(t *testing.T) {
 		if body := aggregate.AppendBody(nil); !tc.held && len(body) > sent/4 {
 			t.Errorf("%s: a body of %d bytes of %d", name, len(body), sent)
 		}
-	}
-}
-
-func TestOllamasFirstEstimateDoesNotStandInForAMissingCount(t *testing.T) {
-	const stream = `event: message_start
-data: {"type":"message_start","message":{"id":"msg_1","type":"message","role":"assistant","content":[],"usage":{"input_tokens":42}}}
-
-event: message_delta
-data: {"type":"message_delta","delta":{"stop_reason":"end_turn"},"usage":{"output_tokens":0}}
-
-event: message_stop
-data: {"type":"message_stop"}
-
-`
-	body := aggregate(t, Messages, []byte(stream))
-	if want := `"usage":{"input_tokens":0,"output_tokens":0}`; !strings.Contains(string(body), want) {
-		t.Errorf("the body lacks %s: %s", want, body)
 	}
 }

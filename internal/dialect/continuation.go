@@ -23,7 +23,6 @@ func NewContinuation(t *Tracker, text, thinking []byte, from Form, tools map[str
 	// The Responses API repeats an item's text when it closes the item.
 	if r, ok := t.codec.(*responsesCodec); ok {
 		r.keepTexts(End{Text: text, Thinking: thinking})
-		r.reportsLimit = !from.isNDJSON()
 	}
 	return &Continuation{
 		to:       t,

@@ -17,9 +17,6 @@ type responsesCodec struct {
 	items         []item
 	storage       [2]item // backing storage for the first items
 	keepsText     bool    // the items keep their text, as they always do in a translated response
-	// reportsLimit says that the response gets the status "incomplete" if its resumed part reaches the token limit. It is false if that
-	// part comes from /api/generate, because Ollama 0.40.4 reports every response as completed.
-	reportsLimit bool
 }
 
 // item is an item of the response's output.
@@ -30,6 +27,7 @@ type item struct {
 	textLength   int        // length of its text or arguments, escaped
 	sent         itemEvents // the events of the item that the stream has had
 	rawReasoning bool       // its thinking is reasoning_text, not a summary
+	isCutShort   bool       // the response has ended in the middle of the item
 	raw          []byte     // the whole item, if it is neither text nor thinking
 
 	// These are only kept in a translated response, or if keepsText is set.

@@ -33,19 +33,22 @@ func itemTexts(items []item, end End) [][]byte {
 
 // appendEnd closes the open text and thinking items, and appends the last event, which has the whole response.
 func (t *responsesCodec) appendEnd(b []byte, end End) []byte {
+	status := "completed"
+	isCutShort := end.Reason != "" && end.Reason != "stop"
+	if isCutShort {
+		status = "incomplete"
+	}
+
 	sequence := t.sequence
 	items := t.items
 	contents := itemTexts(items, end)
 	for i := range items {
 		if it := &items[i]; it.kind != otherItem {
+			it.isCutShort = isCutShort && it.sent&itemDone == 0
 			b = t.appendDoneEvents(b, it, contents[i], &sequence)
 		}
 	}
 
-	status := "completed"
-	if (t.translated || t.reportsLimit) && end.Reason != "stop" {
-		status = "incomplete"
-	}
 	appendOutput := func(b []byte) []byte {
 		b = append(b, '[')
 		for i := range items {
@@ -131,7 +134,7 @@ func (t *responsesCodec) appendResponse(b []byte, status string, output func([]b
 		object = []byte(`{"object":"response"}`)
 	}
 	b = rewriteObject(b, object, func(b, key, v []byte) []byte {
-		if string(key) == "completed_at" && end != nil {
+		if string(key) == "completed_at" && status == "completed" {
 			return append(b, completedAt(end.CreatedAt, object)...)
 		}
 		if value, ok := values[string(key)]; ok {

@@ -292,8 +292,13 @@ func appendItem(b []byte, it *item, text []byte) []byte {
 	case it.raw != nil:
 		return append(b, it.raw...)
 	case it.kind == messageItem:
+		status := "completed"
+		if it.isCutShort {
+			status = "incomplete"
+		}
 		b = appendQuoted(append(b, `{"id":`...), it.id)
-		b = append(b, `,"type":"message","status":"completed","role":"assistant","content":[`...)
+		b = appendString(append(b, `,"type":"message","status":`...), status)
+		b = append(b, `,"role":"assistant","content":[`...)
 		return append(appendPart(b, it, text), `]}`...)
 	}
 

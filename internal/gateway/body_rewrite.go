@@ -47,9 +47,8 @@ func (g *Gateway) prepareBody(x *exchange, d *draft) {
 
 	// Some responses stay in one body. If their node fails, the next one simply starts from the beginning.
 	if d.delivery == inOneBody {
-		isShort := d.MaxTokens > 0 && d.MaxTokens <= shortResponseTokens
 		isEmpty := !d.fields.HasPrompt() && !d.has(dialect.InputField)
-		if isShort || isEmpty || !g.canAggregate(d.Model, form) {
+		if d.wantsShortResponse() || isEmpty || !g.canAggregate(d.Model, form) {
 			return
 		}
 	}
@@ -82,43 +81,31 @@ func (req *request) withoutAddedStream() *request {
 	return d.done()
 }
 
-// shortResponseTokens is the token limit up to which a non-streaming request is not turned into a stream.
-const shortResponseTokens = 32
+// wantsShortResponse reports whether the token limit is so low that a response in one body takes
+// hardly longer than its first token.
+func (req *request) wantsShortResponse() bool {
+	const shortResponseTokens = 32
+	return req.MaxTokens > 0 && req.MaxTokens <= shortResponseTokens
+}
 
-// canAggregate reports whether dialect.Aggregator can rebuild the non-streaming body from the stream of every engine with the model.
+// canAggregate reports whether dialect.Aggregator can rebuild the non-streaming body from the
+// stream of every engine with the model.
 func (g *Gateway) canAggregate(model string, form dialect.Form) bool {
-	// These are Ollama's own API formats, which can always be rebuilt.
-	if form == dialect.Generate || form == dialect.Chat {
+	switch form {
+	case dialect.Generate, dialect.Chat:
 		return true
+	case dialect.Messages, dialect.Responses:
+		// These bodies differ from their streams in ways that change with an engine's version.
+		return false
 	}
 
-	isInCluster := false
 	for r := range g.replicasFor(model) {
-		isInCluster = true
-		if r.Engine != nil && !canAggregateFrom(r.Engine, form) {
+		// An engine that can only repeat a response is an unknown one, and may stream in its own way.
+		if r.Engine != nil && r.Engine.Can().Continues == cluster.ByRepeating {
 			return false
 		}
 	}
-
-	// If no engine has the model, a fallback provider serves the request. On /v1/responses it may send text beside tool calls, which the
-	// aggregator would drop, as Ollama does.
-	return isInCluster || form != dialect.Responses
-}
-
-// canAggregateFrom reports whether dialect.Aggregator can rebuild an engine's body on a /v1 route. That depends on the kind of engine,
-// which shows in the way in which it continues a response.
-func canAggregateFrom(e *cluster.Engine, form dialect.Form) bool {
-	switch e.Can().Continues {
-	case cluster.ByRendering:
-		// This is an Ollama, whose bodies the aggregator imitates.
-		return true
-	case cluster.ByRepeating:
-		// This is an unknown engine, which may stream in its own way.
-		return false
-	default:
-		// For engines such as llama-server and vLLM, only completions and chat completions are rebuilt.
-		return form != dialect.Messages && form != dialect.Responses
-	}
+	return true
 }
 
 // replicasFor yields the replicas of a model, or of all models of an alias.

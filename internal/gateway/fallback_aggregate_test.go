@@ -9,7 +9,6 @@ import (
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// An aggregated stream has the shape of Ollama's body, which on /v1/responses has no text beside tool calls.
 func TestAProvidersResponseIsNotAggregatedIntoOllamasShape(t *testing.T) {
 	const whole = `{"object":"response","status":"completed","usage":{"input_tokens":5,"output_tokens":9},"output":[` +
 		`{"type":"message","content":[{"type":"output_text","text":"One moment."}]},{"type":"function_call","name":"f","arguments":"{}"}]}`

@@ -88,7 +88,8 @@ const (
 	silenceMargin = 3
 )
 
-// beforeFirstToken returns how long a healthy engine may need for the first token. The response may begin with a tool call.
+// beforeFirstToken returns how long a healthy engine may need for the first token. The response may begin with a tool call,
+// or come in one body.
 func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	// A request that waits inside the engine gets no extra time, because the engine is not working on it. One that may overflow may be
 	// waiting too, and Overflow.After limits that wait.
@@ -97,7 +98,10 @@ func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 	}
 
 	prefill := prefillMargin * a.lease.PrefillTime
-	if req.has(dialect.Tools) && req.holdsCallsOn(a.target.Engine) {
+	mayBeginWithCall := req.has(dialect.Tools) && req.holdsCallsOn(a.target.Engine)
+	_, generates := dialect.FormOf(req.Path)
+	isSilentUntilEnd := generates && req.delivery == inOneBody && !req.wantsShortResponse()
+	if mayBeginWithCall || isSilentUntilEnd {
 		return prefill + silenceMargin*g.cfg().Stall.Ceiling
 	}
 	return prefill

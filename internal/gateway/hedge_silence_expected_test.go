@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/tidwall/gjson"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 const (
@@ -55,6 +57,23 @@ func scriptedOllamas(t *testing.T, first, later []timed) (h *holders, prompts *a
 	})
 	h.g.deps.Engines, h.g.deps.Peers = serve, serve
 	return h, prompts
+}
+
+func TestAResponseInOneBodyIsNotHedgedWhileItIsProbablyBeingGenerated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHolders(t, ollamaWith("a", "m", "1"), ollamaWith("b", "m", "1"))
+		var prompts atomic.Int32
+		h.response = func(_ string, r *http.Request) (*http.Response, error) {
+			prompts.Add(1)
+			periodic.Sleep(r.Context(), 25*time.Second)
+			return respond(http.StatusOK, `{"type":"message"}`), nil
+		}
+
+		w := do(h, http.MethodPost, "/v1/messages", bodyFor("/v1/messages", "m", "tell me", ""))
+		if got := prompts.Load(); got != 1 || w.Code != http.StatusOK {
+			t.Errorf("got status %d after %d prompts, want 200 after 1", w.Code, got)
+		}
+	})
 }
 
 func TestASilenceWithToolsEndsNoResponseAndAFrozenRunnerIsNoticed(t *testing.T) {

@@ -86,6 +86,8 @@ func (u unchanged) read(record []byte) (dialect.Event, bool) {
 	s.x.failure = e.Message
 	s.releaseHalf()
 	s.sink.pass(record, e)
+	s.current.consumed += len(record)
+	s.passEndAfterError()
 	s.finish()
 	return e, true
 }

@@ -17,6 +17,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
+var aggregatedRoutes = []string{"/api/generate", "/api/chat", "/v1/chat/completions", "/v1/completions"}
+
 // wholeBody reads a body without what differs between two responses to the same request: ids and times,
 // and what only the engine that began a response could tell of its cache.
 func wholeBody(t *testing.T, text string) any {
@@ -59,27 +61,24 @@ func (h *testCluster) resumed(t *testing.T, method string) (n float64) {
 func TestABrokenResponseThatIsWantedWholeGoesOnElsewhere(t *testing.T) {
 	testenv.Tier(t, "long")
 	h := newTestCluster(t, 3, nil, func(c *enginetest.Config) { c.Length = 40 })
-	for _, path := range generating {
+	for _, path := range aggregatedRoutes {
 		body := bodyFor(path, "m", "tell me", `"stream":false`)
 		_, text := h.ask(t, path, body)
 		want := wholeBody(t, text)
-		before := h.resumed(t, "raw")
+		before := h.resumed(t, "raw") + h.resumed(t, "prefill")
 		for _, kind := range []enginetest.FaultKind{enginetest.FaultReset, enginetest.FaultTruncate, enginetest.FaultError500, enginetest.FaultGarbage, enginetest.FaultFreeze} {
 			for _, after := range []int{1, 2, 17, 39, 40} {
 				t.Run(fmt.Sprint(path, " ", kind, " after ", after), func(t *testing.T) {
 					h.engines[0].SetFault(enginetest.Fault{Kind: kind, After: after})
 					defer h.engines[0].SetFault(enginetest.Fault{})
 					status, text := h.ask(t, path, body)
-					if path == "/v1/messages" && after == 40 { // no engine is asked for what is over: the prompt's length is the first one's guess
-						text = strings.Replace(text, `"input_tokens":2,`, `"input_tokens":4,`, 1)
-					}
 					if diff := cmp.Diff(want, wholeBody(t, text)); status != 200 || diff != "" {
 						t.Errorf("status %d (-unbroken +broken): %s", status, diff)
 					}
 				})
 			}
 		}
-		if n := h.resumed(t, "raw") - before; n < 20 {
+		if n := h.resumed(t, "raw") + h.resumed(t, "prefill") - before; n < 20 {
 			t.Errorf("%s: %v of 25 answers went on behind their text", path, n)
 		}
 	}
@@ -119,11 +118,7 @@ func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
 	for _, tc := range []struct{ path, model, more, want string }{
 		{"/api/chat", "tools", `"options":{"temperature":1},"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`, `"tool_calls":[{`},
 		{"/v1/chat/completions", "tools", `"tools":[{"type":"function","function":{"name":"weather","parameters":{"type":"object"}}}]`, `"finish_reason":"tool_calls"`},
-		{"/v1/messages", "tools", `"tools":[{"name":"weather","input_schema":{"type":"object"}}]`, `"type":"tool_use"`},
-		{"/v1/responses", "tools", `"tools":[{"type":"function","name":"weather","parameters":{"type":"object"}}]`, `"type":"function_call"`},
 		{"/v1/chat/completions", "thinks", `"temperature":1`, `"reasoning":"`},
-		{"/v1/messages", "thinks", `"temperature":1,"thinking":{"type":"enabled","budget_tokens":1000}`, `"thinking":"`},
-		{"/v1/responses", "thinks", `"temperature":1`, `"summary_text"`},
 	} {
 		before := h.resumed(t, "replay")
 		for after := 1; after < 8; after++ {
@@ -136,6 +131,23 @@ func TestAWholeResponseThatCannotGoOnIsMadeAnew(t *testing.T) {
 		if h.resumed(t, "replay") == before {
 			t.Errorf("%s %s: nothing was made anew: the test shows nothing", tc.path, tc.model)
 		}
+	}
+}
+
+func TestOllamaWritesItsOwnBodiesOnTheRoutesOfAgents(t *testing.T) {
+	const whole = `{"written":"by Ollama"}`
+	for _, form := range []dialect.Form{dialect.Messages, dialect.Responses} {
+		synctest.Test(t, func(t *testing.T) {
+			b := newErrorBench(t, cluster.Ollama, func(_ int, stream bool) *http.Response {
+				if stream {
+					t.Errorf("%s: the engine was asked for a stream, want the client's request", form.Route())
+				}
+				return respond(http.StatusOK, whole)
+			})
+			if status, got := b.ask(t, form, false, 1); status != http.StatusOK || got != whole {
+				t.Errorf("%s: got %d %s, want %s", form.Route(), status, got, whole)
+			}
+		})
 	}
 }
 
@@ -173,7 +185,7 @@ func TestARepeatingModelsWholeResponseIsWhatItsEngineSays(t *testing.T) {
 
 func TestWhatAnAggregatedResponseTookIsLearned(t *testing.T) {
 	h := newTestCluster(t, 1, nil, func(c *enginetest.Config) { c.Length, c.TokenGap = 40, time.Millisecond }) // all at once would have no gaps
-	for _, path := range generating {
+	for _, path := range aggregatedRoutes {
 		h.ask(t, path, bodyFor(path, "m", "tell me", `"stream":false`))
 		if o := h.outcome.Load(); o == nil || o.Result != cluster.Answered || o.First == 0 || o.PromptTokens != 4 || o.OutputTokens != 40 || o.MeanGap == 0 {
 			t.Errorf("%s: %+v", path, o)

@@ -52,6 +52,26 @@ func (s *stream) end() {
 	}
 }
 
+// passEndAfterError passes on the last record that may follow an error, such as Ollama's
+// "data: [DONE]".
+func (s *stream) passEndAfterError() {
+	a := s.current
+	a.watch.stop()
+	stop := a.cancel
+	late := time.AfterFunc(endTimeout, func() { stop(nil) })
+	defer late.Stop()
+
+	for a.err == nil && a.form.Split(a.unconsumed()) == 0 {
+		if a.readMore() != nil {
+			return
+		}
+	}
+	record := a.unconsumed()[:a.form.Split(a.unconsumed())]
+	if e := s.tracker.Follow(record); e.Done {
+		s.sink.pass(record, e)
+	}
+}
+
 // endTimeout is how long an engine may take to end a body after its last record.
 const endTimeout = time.Second
 

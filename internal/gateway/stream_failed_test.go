@@ -429,7 +429,12 @@ func TestAModelsFailureReachesTheClientAsTheEngineWroteItAndIsListed(t *testing.
 			}
 			for name, end := range ends {
 				stream := strings.Join(sent, "") + end
-				got := w.ask(t, s, stream)
+				got := w.askWith(t, s, func(streams bool) *http.Response {
+					if streams {
+						return streamOf(w.engine, stream)
+					}
+					return respond(http.StatusInternalServerError, string(errorBody(w.engine.Route(), http.StatusInternalServerError, repeats)))
+				})
 				passes := w.stream && strings.Contains(end, repeats)
 				if !got.isFailed(t) || passes && got.Body.String() != stream {
 					t.Errorf("%s with %q, %.300v", name, message, got)

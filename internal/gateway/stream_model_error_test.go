@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 
@@ -150,6 +151,22 @@ func TestAModelsBadOutputReachesTheClientAtOnce(t *testing.T) {
 	}
 }
 
+func TestTheEndThatOllamaSendsAfterAnErrorReachesTheClient(t *testing.T) {
+	for _, form := range []dialect.Form{dialect.ChatCompletions, dialect.Completions} {
+		synctest.Test(t, func(t *testing.T) {
+			sent := twoRecords[form][0] + errorRecord(form, badXML) + "data: [DONE]\n\n"
+			b := newErrorBench(t, cluster.Ollama, func(int, bool) *http.Response {
+				resp := streamOf(form, sent)
+				resp.Body = io.NopCloser(iotest.OneByteReader(resp.Body))
+				return resp
+			})
+			if _, got := b.ask(t, form, true, 1); got != sent {
+				t.Errorf("%s: got %q, want %q", form.Route(), got, sent)
+			}
+		})
+	}
+}
+
 func TestAModelsBadOutputIsNotRetriedInTranslation(t *testing.T) {
 	const halfCall = `data: {"choices":[{"delta":{"tool_calls":[{"index":0,"function":{"name":"f","arguments":"{"}}]},` +
 		`"finish_reason":"tool_calls"}]}` + "\n\ndata: [DONE]\n\n"
@@ -168,6 +185,15 @@ func TestAModelsBadOutputIsNotRetriedInTranslation(t *testing.T) {
 	}
 }
 
+// promptsForOneBody returns how many prompts it takes to learn a hidden error. Only an aggregated
+// request is sent twice.
+func promptsForOneBody(form dialect.Form) int {
+	if slices.Contains(aggregatedRoutes, form.Route()) {
+		return 2
+	}
+	return 1
+}
+
 func TestAnErrorThatOllamaHidesOnItsV1RoutesCostsAtMostOneMorePrompt(t *testing.T) {
 	for form, end := range map[dialect.Form]string{dialect.ChatCompletions: muteChunk, dialect.Messages: "", dialect.Responses: ""} {
 		for _, tc := range []struct {
@@ -176,7 +202,7 @@ func TestAnErrorThatOllamaHidesOnItsV1RoutesCostsAtMostOneMorePrompt(t *testing.
 			prompts, status int
 			want            string
 		}{
-			{"no stream", false, false, 2, 500, badXML},
+			{"no stream", false, false, promptsForOneBody(form), 500, badXML},
 			{"the second try fails before its first token", true, true, 2, 200, badXML},
 			{"the second try ends like the first", true, false, 2, 200, "malformed tool call"},
 		} {
@@ -248,7 +274,7 @@ func TestAMalformedCallWithoutToolsOrAStreamIsOllamasError(t *testing.T) {
 				return respond(500, `{"error":{"message":"`+badXML+`"}}`)
 			})
 			b.fields, b.parser = "", "qwen3.5"
-			status, body := b.ask(t, form, false, 2)
+			status, body := b.ask(t, form, false, promptsForOneBody(form))
 			b.blamesNobody(t, body)
 			if status != 500 || !strings.Contains(body, badXML) {
 				t.Errorf("%s: %d %s", form.Route(), status, body)

@@ -7,7 +7,7 @@ import (
 
 // AsStream turns a non-streaming request into a streaming one, and leaves every other byte as it was. It may edit body in place, so only
 // the result is valid afterwards. It changes nothing and returns false if dialect.Aggregator could not rebuild the non-streaming
-// response from the stream, or if the engine must refuse the request.
+// response from the stream, or if the engine must refuse the request. It is not meant for /v1/messages and /v1/responses.
 func AsStream(path string, body []byte) ([]byte, bool) {
 	path = canonicalRoute(path)
 	isV1 := path != dialect.ChatRoute && path != dialect.GenerateRoute
@@ -40,8 +40,8 @@ func AsStream(path string, body []byte) ([]byte, bool) {
 	}
 
 	fields := []rawjson.Field{field("stream", "true")}
-	// Streams of these routes have token counts only on request.
-	if path == dialect.ChatCompletionsRoute || path == dialect.CompletionsRoute {
+	// Streams on /v1 have token counts only on request.
+	if isV1 {
 		withUsage := rawjson.With(options, field("include_usage", "true"))
 		fields = append(fields, rawjson.Field{Name: "stream_options", Value: withUsage})
 	}
@@ -60,18 +60,7 @@ func canAggregate(path, name string, value rawjson.Value) bool {
 	case "logprobs":
 		// In completions, log probabilities have offsets into the text. Some engines return them even for a value of 0.
 		return path != dialect.CompletionsRoute || value.IsNull() || value.IsFalse()
-	case "tools":
-		// The engine runs some tools itself, or lists them differently.
-		for tool := range value.Elements {
-			kind := tool.Get("type").Inside()
-			if path == dialect.ResponsesRoute && !kind.Is("function") {
-				return false
-			}
-			if _, isWebTool := kind.CutPrefix("web_"); path == dialect.MessagesRoute && isWebTool {
-				return false
-			}
-		}
-	case "echo", "audio", "store", "background", "conversation", "previous_response_id", "functions", "web_search_options",
+	case "echo", "audio", "store", "functions", "web_search_options",
 		"use_beam_search", "n_probs", "prompt_logprobs", "return_progress", "return_tokens", "return_token_ids",
 		"return_hidden_states", "return_meta_info", "_debug_render_only":
 		// A stream lacks the results of these options, or has them in another form.
