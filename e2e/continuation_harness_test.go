@@ -113,9 +113,10 @@ func rendering(t *testing.T, url string, path string, body rawjson.Pieces, err e
 	return r
 }
 
-// goOn asks another Ollama for the rest of a response, with the method that resume chooses. alter changes the rendered prompt first.
+// goOn asks another Ollama for the rest of a response, with the raw method that resume chooses. alter changes the rendered prompt first.
 func goOn(t *testing.T, url string, a resume.Response, f resume.Facts, alter func(string) string) (resume.Method, delivered) {
 	t.Helper()
+	a.Refused |= resume.Prefill.Set() // the tests with whole nodes cover that method
 	method, why := resume.Decide(a, f)
 	var body rawjson.Pieces
 	var err error

@@ -111,7 +111,7 @@ func TestALlamaServerResumesTheResponseOfAnother(t *testing.T) {
 				if err != nil {
 					t.Fatal(err)
 				}
-				got := streamed(t, second, tc.path, string(rest))
+				got := streamed(t, second, tc.path, string(rest.Bytes()))
 				if len(got.pieces) != 60-at {
 					t.Errorf("cut after %d records it has %d more, want %d", at, len(got.pieces), 60-at)
 				}
@@ -124,7 +124,7 @@ func TestALlamaServerResumesTheResponseOfAnother(t *testing.T) {
 				if rest, err = resume.PrefillBody(a, facts); err != nil {
 					t.Fatal(err)
 				}
-				if other := streamed(t, second, tc.path, string(rest)); at == 1 && same(other.text(), whole.text()[at:]) > 8 {
+				if other := streamed(t, second, tc.path, string(rest.Bytes())); at == 1 && same(other.text(), whole.text()[at:]) > 8 {
 					t.Errorf("cut after %d records it went on alike behind another prompt: the comparison shows nothing", at)
 				}
 			}

@@ -193,10 +193,10 @@ func TestAContinuedRequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 		{"/api/chat", longMessage, cluster.Ollama, "p", "probe"},
 		{"/v1/chat/completions", longMessage, cluster.Ollama, "p", "probe"},
 		{"/v1/completions", longPrompt, cluster.Ollama, "", "raw"},
-		{"/v1/messages", longMessage, cluster.Ollama, "p", "probe"},
+		{"/v1/messages", shape{longMessage.name, `"max_tokens":99,` + longMessage.begin, someWords, longMessage.end}, cluster.Ollama, "p", "probe"},
 		{"/v1/responses", longInput, cluster.Ollama, "p", "probe"},
 		{"/v1/responses", longInput, cluster.Ollama, "p", "prefill"},
-		{"/api/chat", emptyMessages, cluster.Ollama, "", "replay"},
+		{"/api/chat", emptyMessages, cluster.Ollama, "", "raw"},
 		{"/v1/chat/completions", manyTools, cluster.Ollama, "", "replay"},
 		{"/v1/chat/completions", emptyMessages, cluster.LlamaServer, "", "prefill"},
 	} {
@@ -210,8 +210,10 @@ func TestAContinuedRequestCostsAtMostFiveTimesItsSize(t *testing.T) {
 			switch {
 			case r.URL.Path == "/api/show":
 				return respond(200, `{"parser":"`+tc.parser+`","model_info":{}}`), nil
-			case strings.Contains(tail, `"_debug_render_only":true`) && tc.method == "prefill": // a trial is short
+			case strings.Contains(tail, `"content":"?"`) && tc.method == "prefill": // the trial of an open template
 				return rendering("", tail), nil
+			case strings.Contains(tail, `"content":"?"`):
+				return rendering("closed", ""), nil
 			case strings.Contains(tail, `"_debug_render_only":true`):
 				return rendering(prompt, tail), nil
 			case node == "a" && tc.method == "probe": // the node dies; a clean end could be an error that Ollama hides

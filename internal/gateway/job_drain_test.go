@@ -242,9 +242,9 @@ func TestStreamsLeaveANodeThatIsDrainedPastItsGrace(t *testing.T) {
 		{"/api/chat", "m", `"stream":false`, "raw"},
 		{"/api/chat", "thinks", `"stream":true,"options":{"seed":1}`, "probe"},
 		{"/api/chat", "m", `"stream":true,"format":"json","options":{"seed":1}`, "replay"},
-		{"/v1/chat/completions", "m", `"stream":true`, "raw"},
-		{"/v1/responses", "m", `"stream":true`, "raw"},
-		{"/v1/messages", "m", `"stream":true,"max_tokens":200`, "raw"},
+		{"/v1/chat/completions", "m", `"stream":true`, "prefill"},
+		{"/v1/responses", "m", `"stream":true`, "prefill"},
+		{"/v1/messages", "m", `"stream":true,"max_tokens":200`, "prefill"},
 	} {
 		t.Run(tc.path+" "+tc.model+" "+tc.more, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -210,7 +210,7 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 				_, err = prompt.check(before)
 			}
 		case method == resume.Prefill:
-			_, err = r.prefillRequest(ctx, lease, new(continuation), before, facts)
+			_, err = r.tryTemplate(ctx, lease, before, facts)
 		default:
 			return false
 		}

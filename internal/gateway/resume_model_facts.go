@@ -110,6 +110,7 @@ const maxShowBytes = 64 << 20
 func (r *resumer) facts(ctx context.Context, lease *cluster.Lease) (resume.Facts, error) {
 	facts, err := r.modelFacts(ctx, lease)
 	facts.IsSupported = lease.Engine.OllamaRelease() != "" && !lease.Engine.IsOutdated()
+	facts.TruncatesAlways = lease.Engine.PredatesFitting()
 	return facts, err
 }
 

@@ -133,22 +133,20 @@ func (c *continuation) keepContext(context []byte) error {
 	return nil
 }
 
-// prefillRequest makes the request for the method Prefill.
+// prefillRequest makes the request for the method Prefill. If the client's text has as many tokens
+// as its limit allows, the method becomes Finish.
 func (r *resumer) prefillRequest(
 	ctx context.Context, lease *cluster.Lease, next *continuation, before resume.Response, facts resume.Facts,
-) (*request, error) {
-	// A trial rendering shows whether Ollama's chat template leaves a final assistant message open.
-	if facts.Continues == cluster.ByRendering {
-		body, err := resume.Trial(before, facts)
-		if err != nil {
-			return nil, err
-		}
-		trial, err := r.render(ctx, lease, dialect.ChatRoute, body)
-		if err != nil {
-			return nil, err
-		}
-		next.seam, err = resume.ReadTrial(before, trial)
-		if err != nil {
+) (_ *request, err error) {
+	next.seam, err = r.tryTemplate(ctx, lease, before, facts)
+	if err != nil {
+		return nil, err
+	}
+
+	// An agent's prompt is long and its limit is far away, so its response does not wait for a count.
+	if facts.Continues == cluster.ByRendering && !r.req.has(dialect.Tools) {
+		before, err = r.countAhead(ctx, lease, next, prefilledPrompt{facts}, before, facts)
+		if err != nil || next.method == resume.Finish {
 			return nil, err
 		}
 	}
@@ -160,8 +158,26 @@ func (r *resumer) prefillRequest(
 
 	// The body is set as text, because the engine's name for the model may still have to be substituted in it.
 	d := r.req.derive(before.Path, nil)
-	d.setText(body)
+	d.setText(body.Bytes())
 	return d.done(), nil
+}
+
+// tryTemplate returns an error if an Ollama's chat template closes a final assistant message, which
+// a trial rendering shows.
+func (r *resumer) tryTemplate(ctx context.Context, lease *cluster.Lease, before resume.Response, facts resume.Facts) (resume.Seam, error) {
+	if facts.Continues != cluster.ByRendering {
+		return resume.Seam{}, nil
+	}
+
+	body, err := resume.Trial(before, facts)
+	if err != nil {
+		return resume.Seam{}, err
+	}
+	trial, err := r.render(ctx, lease, dialect.ChatRoute, body)
+	if err != nil {
+		return resume.Seam{}, err
+	}
+	return resume.ReadTrial(before, trial)
 }
 
 // rawRequest makes the request for the methods Raw and Probe. If the client's text has as many tokens as its limit allows, the method
@@ -179,20 +195,11 @@ func (r *resumer) rawRequest(
 		return nil, err
 	}
 
-	limit := resume.Limit(before, facts)
-	hasLimit := limit >= 0
-	next.count = r.recount(ctx, lease, prompt, before, hasLimit)
-
-	// Ollama truncates a raw prompt at its beginning, where the system prompt is. It is better to start over, because a chat only loses
-	// its oldest messages.
-	if r.truncatedTo > 0 && r.mayStartOver {
-		return nil, errSmallWindow
+	before, err = r.countAhead(ctx, lease, next, prompt, before, facts)
+	if err != nil {
+		return nil, err
 	}
-
-	// Pieces counts the stream's chunks, of which one may hold several tokens. The engine's count corrects it.
-	before.Pieces = max(before.Pieces, next.count.response)
-	if hasLimit && before.Pieces >= limit {
-		next.method = resume.Finish
+	if next.method == resume.Finish {
 		return nil, next.keepContext(r.askForContext(ctx, lease, prompt, before))
 	}
 

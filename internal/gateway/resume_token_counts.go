@@ -29,9 +29,60 @@ type tokenCount struct {
 // maxCountReply bounds the response to a counting request, which generates only one token.
 const maxCountReply = 64 << 10
 
+// countable is a prompt whose tokens an Ollama can count.
+type countable interface {
+	// toCount returns a request that generates one token after the prompt, or after the prompt and
+	// the response's text.
+	toCount(resp resume.Response, withText bool) (path string, body rawjson.Pieces, err error)
+}
+
+func (p rawPrompt) toCount(resp resume.Response, withText bool) (string, rawjson.Pieces, error) {
+	if !withText {
+		resp.Text = ""
+		p.whole = nil
+	}
+	body, err := p.continued(resume.ToCount(resp))
+	return dialect.GenerateRoute, body, err
+}
+
+// prefilledPrompt is the client's own request, which the method Prefill extends.
+type prefilledPrompt struct{ facts resume.Facts }
+
+func (p prefilledPrompt) toCount(resp resume.Response, withText bool) (string, rawjson.Pieces, error) {
+	build := resume.CountBody
+	if withText {
+		build = resume.PrefillBody
+	}
+	body, err := build(resume.ToCount(resp), p.facts)
+	return resp.Path, body, err
+}
+
+// countAhead has an Ollama count before it continues, and returns the response with the corrected
+// number of its tokens. If they reach the limit, the method becomes Finish.
+func (r *resumer) countAhead(
+	ctx context.Context, lease *cluster.Lease, next *continuation, p countable, before resume.Response, facts resume.Facts,
+) (resume.Response, error) {
+	limit := resume.Limit(before, facts)
+	hasLimit := limit >= 0
+	next.count = r.recount(ctx, lease, p, before, hasLimit)
+
+	// Ollama truncates a raw prompt at its beginning, where the system prompt is. It is better to start over, because a chat only loses
+	// its oldest messages.
+	if r.truncatedTo > 0 && r.mayStartOver {
+		return before, errSmallWindow
+	}
+
+	// Pieces counts the stream's chunks, of which one may hold several tokens. The engine's count corrects it.
+	before.Pieces = max(before.Pieces, next.count.response)
+	if hasLimit && before.Pieces >= limit {
+		next.method = resume.Finish
+	}
+	return before, nil
+}
+
 // recount has an engine count the tokens of the prompt. If the response has a token limit, the text so far is counted too, because the
 // continuation may only use what is left. If counting fails or takes long, the response goes on without the counts.
-func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt, before resume.Response, hasLimit bool) tokenCount {
+func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p countable, before resume.Response, hasLimit bool) tokenCount {
 	// After a failover somebody is watching the stream, but a paused job is in no hurry.
 	timeout := r.g.cfg().Stall.Floor
 	if r.isPaused {
@@ -40,28 +91,9 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 
-	// countBody sends a counting request, unless building its body has failed with err. After any error, the count is zero.
-	countBody := func(body rawjson.Pieces, err error) (c resume.Counted) {
-		var reply []byte
-		if err == nil {
-			reply, err = r.fetch(ctx, lease, r.promptRequest(dialect.GenerateRoute, body), maxCountReply, unknownLength)
-		}
-		if err == nil {
-			c, err = resume.ReadCount(reply)
-		}
-		if err != nil {
-			r.g.deps.Log.Debug("cannot count tokens", "id", r.x.id, "node", lease.Name(), "why", err)
-		}
-		return c
-	}
-
-	withText := resume.ToCount(before)
-	promptOnly := withText
-	promptOnly.Text = ""
-
 	// The engine's node may restore a saved KV cache for the count, which shows as a change of progress.restored.
 	restoredBefore := r.x.progress.restored.Load()
-	first := countBody(resume.RawBody(promptOnly, p.plain, p.facts))
+	first := r.count(ctx, lease, p, before, false)
 	count := tokenCount{prompt: first.Tokens, cached: first.Cached, took: first.Took}
 	if restored := r.x.progress.restored.Load(); restored != restoredBefore {
 		count.restored = restored
@@ -69,11 +101,33 @@ func (r *resumer) recount(ctx context.Context, lease *cluster.Lease, p rawPrompt
 
 	// The text's tokens are the difference between a count with it and one without. That does not work if the prompt is truncated.
 	if hasLimit && count.prompt > 0 && r.truncatedTo == 0 {
-		second := countBody(p.continued(withText))
+		second := r.count(ctx, lease, p, before, true)
 		count.response = max(second.Tokens-count.prompt, 0)
 		count.took += second.Took
 	}
 	return count
+}
+
+// count sends one counting request. After any error, the count is zero.
+func (r *resumer) count(ctx context.Context, lease *cluster.Lease, p countable, resp resume.Response, withText bool) resume.Counted {
+	began := time.Now()
+	var reply []byte
+	var counted resume.Counted
+	path, body, err := p.toCount(resp, withText)
+	if err == nil {
+		reply, err = r.fetch(ctx, lease, r.promptRequest(path, body), maxCountReply, unknownLength)
+	}
+	if err == nil {
+		counted, err = resume.ReadCount(path, reply)
+	}
+	if err != nil {
+		r.g.deps.Log.Debug("cannot count tokens", "id", r.x.id, "node", lease.Name(), "why", err)
+		return resume.Counted{}
+	}
+
+	// On /v1, Ollama's bodies have no durations.
+	counted.Took = cmp.Or(counted.Took, time.Since(began))
+	return counted
 }
 
 // mayCountAtEnd reports whether an engine may be asked for counts after the response. A fallback provider would charge for the prompt

@@ -43,20 +43,20 @@ func TestRenderAsksForThePromptOfTheSameRequest(t *testing.T) {
 			"/api/generate", `{"model":"m","prompt":"x","_debug_render_only":true,"keep_alive":null,"stream":false}`,
 		},
 		{
-			"OpenAI's chat with its defaults", "/v1/chat/completions", `{"model":"m","messages":[{"role":"user","content":"x"}]}`,
-			"/api/chat", `{"model":"m","messages":[{"role":"user","content":"x"}],"options":{"temperature":1,"top_p":1},"_debug_render_only":true,"keep_alive":null,"stream":false}`,
+			"OpenAI's chat on its own route", "/v1/chat/completions", `{"model":"m","messages":[{"role":"user","content":"x"}],"new":1}`,
+			"/v1/chat/completions", `{"model":"m","messages":[{"role":"user","content":"x"}],"new":1,"_debug_render_only":true,"keep_alive":null,"stream":false}`,
 		},
 		{
-			"OpenAI's completion with its defaults", "/v1/completions", `{"model":"m","prompt":"x","suffix":"y","stop":"z"}`,
-			"/api/generate", `{"model":"m","prompt":"x","suffix":"y","system":"","template":"","options":{"temperature":1,"top_p":1,"frequency_penalty":0,"presence_penalty":0,"stop":["z"]},"_debug_render_only":true,"keep_alive":null,"stream":false}`,
+			"the prompt of OpenAI's completion", "/v1/completions", `{"model":"m","prompt":"x","suffix":"y","stop":"z","raw":true}`,
+			"/api/generate", `{"model":"m","prompt":"x","suffix":"y","_debug_render_only":true,"keep_alive":null,"stream":false}`,
 		},
 		{
 			"messages with thinking that the model cannot do", "/v1/messages", `{"model":"m","max_tokens":5,"system":"s","messages":[{"role":"user","content":"x"}],"thinking":{"type":"enabled"}}`,
-			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5},"_debug_render_only":true,"keep_alive":null,"stream":false}`,
+			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5},"truncate":false,"shift":false,"_debug_render_only":true,"keep_alive":null,"stream":false}`,
 		},
 		{
 			"responses", "/v1/responses", `{"model":"m","instructions":"s","input":"x","max_output_tokens":5}`,
-			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5,"temperature":1},"_debug_render_only":true,"keep_alive":null,"stream":false}`,
+			"/api/chat", `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x"}],"options":{"num_predict":5},"truncate":false,"_debug_render_only":true,"keep_alive":null,"stream":false}`,
 		},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
@@ -81,6 +81,14 @@ func TestRenderWholeShowsAResponseThatHasBegun(t *testing.T) {
 	}
 	sameJSON(t, body.Bytes(), `{"model":"m","messages":[{"role":"system","content":"s"},{"role":"user","content":"x","images":["aGk="]},{"role":"assistant","thinking":"Hm","content":"ollamamax-goes-on-here"}],
 		"options":{"num_ctx":9},"shift":false,"think":"low","_debug_render_only":true,"keep_alive":null,"stream":false}`)
+
+	path, body, err = RenderWhole(Response{Path: "/v1/chat/completions", Thinking: "Hm", Text: "Once", Body: []byte("{" + hello + "}")}, thinking)
+	if err != nil || path != "/v1/chat/completions" {
+		t.Fatalf("got the route %q and the error %v, want the client's own route", path, err)
+	}
+	sameJSON(t, body.Bytes(), `{"messages":[{"role":"user","content":"Hello"},{"role":"assistant","reasoning":"Hm","reasoning_content":"Hm","content":"ollamamax-goes-on-here"}],
+		"_debug_render_only":true,"keep_alive":null,"stream":false}`)
+
 	if _, _, err := RenderWhole(Response{Path: "/api/generate", Body: []byte(`{"prompt":"x","raw":true}`)}, thinking); err == nil {
 		t.Error("a raw prompt has been rendered from messages")
 	}
@@ -116,20 +124,33 @@ func TestRawBodyGoesOnAsTheRequestWas(t *testing.T) {
 		{"no limit", "/api/chat", chat, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{}}`},
 		{"a limit of none", "/api/chat", chat + `,"options":{"num_predict":-1}`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"num_predict":-1}}`},
 		{"the model's limit", "/api/chat", chat, rendered("<p>", 0), Facts{Continues: cluster.ByRendering, NumPredict: 3}, `{"prompt":"<p>Once","options":{"num_predict":1}}`},
-		{"loaded for ever", "/api/chat", chat + `,"keep_alive":-1`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{},"keep_alive":"2562047h47m16.854775807s"}`},
+		{"loaded for ever", "/api/chat", chat + `,"keep_alive":-1`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{},"keep_alive":-1}`},
 		{
 			"images", "/api/chat", `"messages":[{"role":"user","content":"x","images":["aGk="]},{"role":"user","content":"y","images":["aG8="]}]`, rendered("[img-0]x[img-1]y", 2), plain,
 			`{"prompt":"[img-0]x[img-1]yOnce","options":{},"images":["aGk=","aG8="]}`,
 		},
-		{"a token that renderer and tokenizer add", "/v1/chat/completions", chat + `,"temperature":0`, rendered("<s><p>", 0), Facts{Continues: cluster.ByRendering, Renderer: "r", BOS: "<s>"}, `{"prompt":"<p>Once","options":{"temperature":0,"top_p":1}}`},
+		{"a token that renderer and tokenizer add", "/v1/chat/completions", chat + `,"temperature":0`, rendered("<s><p>", 0), Facts{Continues: cluster.ByRendering, Renderer: "r", BOS: "<s>"}, `{"prompt":"<p>Once","options":{"temperature":0}}`},
 		{"a token that the template adds too", "/api/chat", chat, rendered("<s><p>", 0), Facts{Continues: cluster.ByRendering, BOS: "<s>"}, `{"prompt":"<s><p>Once","options":{}}`},
 		{"a token that the client added too", "/api/generate", `"prompt":"x","raw":true`, rendered("<s><p>", 0), Facts{Continues: cluster.ByRendering, Renderer: "r", BOS: "<s>"}, `{"prompt":"<s><p>Once","options":{}}`},
 		{
 			"completion", "/v1/completions", `"prompt":"x","max_tokens":4,"logprobs":2,"frequency_penalty":0.1`, rendered("<p>", 0), plain,
-			`{"prompt":"<p>Once","options":{"num_predict":2,"temperature":1,"top_p":1,"frequency_penalty":0.1,"presence_penalty":0},"logprobs":true,"top_logprobs":2}`,
+			`{"prompt":"<p>Once","options":{"num_predict":2,"frequency_penalty":0.1},"logprobs":true,"top_logprobs":2}`,
 		},
-		{"messages", "/v1/messages", chat + `,"max_tokens":5,"stop_sequences":["z"],"top_k":4`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"num_predict":3,"stop":["z"],"top_k":4}}`},
-		{"responses", "/v1/responses", `"input":"x"`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"temperature":1}}`},
+		{"messages", "/v1/messages", chat + `,"max_tokens":5,"stop_sequences":["z"],"top_k":4`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"num_predict":3,"stop":["z"],"top_k":4},"truncate":false,"shift":false}`},
+		{"messages on Ollama 0.40", "/v1/messages", chat + `,"max_tokens":5`, rendered("<p>", 0), Facts{TruncatesAlways: true}, `{"prompt":"<p>Once","options":{"num_predict":3}}`},
+		{
+			"OpenAI's chat with all there is", "/v1/chat/completions",
+			chat + `,"max_completion_tokens":9,"max_tokens":99,"stop":"z","seed":3,"top_p":0.5,"temperature":null,"top_k":4,"options":{"num_ctx":9},"keep_alive":"7s","logprobs":true`, rendered("<p>", 0), plain,
+			`{"prompt":"<p>Once","options":{"num_predict":7,"stop":["z"],"seed":3,"top_p":0.5},"keep_alive":"7s","logprobs":true}`,
+		},
+		{
+			"OpenAI's images and audio", "/v1/chat/completions", `"messages":[{"role":"user","content":[{"type":"image_url","image_url":{"url":"data:image/png;base64,aGk="}},
+				{"type":"text","text":"x"},{"type":"input_audio","input_audio":{"data":"aG8="}},{"type":"image_url","image_url":"data:;base64,aGE="}]}]`, rendered("[img-0]x[img-1][img-2]", 3), plain,
+			`{"prompt":"[img-0]x[img-1][img-2]Once","options":{},"images":["aGk=","aG8=","aGE="]}`,
+		},
+		{"the client's runner", "/api/chat", chat + `,"runner":"mlx"`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{},"runner":"mlx"}`},
+		{"options twice", "/api/chat", chat + `,"options":{"num_ctx":9},"options":{"seed":1}`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{"num_ctx":9,"seed":1}}`},
+		{"responses", "/v1/responses", `"input":"x"`, rendered("<p>", 0), plain, `{"prompt":"<p>Once","options":{},"truncate":false}`},
 	} {
 		t.Run(tc.name, func(t *testing.T) {
 			t.Parallel()
@@ -137,7 +158,7 @@ func TestRawBodyGoesOnAsTheRequestWas(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			want := `{"model":"m","raw":true,"stream":true,"think":false,"suffix":"","system":"","template":"",` + strings.TrimPrefix(tc.want, "{")
+			want := `{"model":"m","raw":true,"stream":true,"think":false,` + strings.TrimPrefix(tc.want, "{")
 			sameJSON(t, body.Bytes(), want)
 		})
 	}
@@ -230,7 +251,7 @@ func TestPrefillBodyIsTheRequestWithTheTextAtItsEnd(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			sameJSON(t, body, tc.want)
+			sameJSON(t, body.Bytes(), tc.want)
 		})
 	}
 	for name, body := range map[string]string{"tokens": `{"prompt":[1,2]}`, "no prompt": `{}`, "nothing left": `{"prompt":"a","max_tokens":2}`, "no object": `[]`} {

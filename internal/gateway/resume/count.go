@@ -14,8 +14,8 @@ type Counted struct {
 	Took           time.Duration
 }
 
-// ToCount returns a Response for which RawBody and ProbedBody give a request that processes the prompt and generates one token. An Ollama
-// has no other way to count tokens. It keeps the prompt in its KV cache, so the continuation does not repeat the prefill.
+// ToCount returns a Response for which RawBody, ProbedBody and PrefillBody give a request that processes the prompt and generates
+// one token. The engine keeps the prompt in its KV cache, so the continuation does not repeat the prefill.
 func ToCount(resp Response) Response {
 	resp.onlyCount = true
 	return resp
@@ -27,41 +27,46 @@ func CountBody(resp Response, facts Facts) (rawjson.Pieces, error) {
 	if err != nil {
 		return nil, err
 	}
+	return rawjson.With(r.Object, resp.withModel(r.countFields(facts)...)...), nil
+}
 
+// countFields returns the fields with which the client's request only counts its prompt.
+func (r *request) countFields(facts Facts) []rawjson.Field {
 	fields := r.limitFields(1, facts)
 	if len(fields) == 0 {
 		fields = append(fields, numberField(r.ollamaLimitName(), 1))
 	}
 	fields = append(fields, field("stream", "false"))
+	if facts.isOllama() {
+		fields = append(fields, field("keep_alive", renderKeepAlive))
+	}
 
 	// Some engines refuse options for a stream in a request without one.
 	if !r.Get("stream_options").IsNull() {
 		fields = append(fields, field("stream_options", "null"))
 	}
-	return rawjson.With(r.Object, resp.withModel(fields...)...), nil
+	return fields
 }
 
 // NeedsContext reports whether the client has sent a "context" to /api/generate. It will then send the response's context with its next
 // prompt, and without one the model would silently forget the conversation.
 func NeedsContext(resp Response) bool {
-	if canonicalRoute(resp.Path) != dialect.GenerateRoute {
-		return false
-	}
-	body, err := firstObject(resp.Body)
-	return err == nil && body.Get("context").HasElements()
+	r, err := readFields(resp.Path, resp.Body, Facts{})
+	return err == nil && r.hasContext()
 }
 
 // ToContext is like ToCount, but the request is made for the "context" of /api/generate: the token IDs of the prompt, the text and the
 // one generated token. ok is false if the client's own request returns no context.
 func ToContext(resp Response, facts Facts) (_ Response, ok bool) {
 	resp.onlyContext = true
-	n, err := nativeOf(resp, facts)
-	return resp, err == nil && n.returnsContext(resp)
+	r, err := readFields(resp.Path, resp.Body, facts)
+	return resp, err == nil && r.returnsContext()
 }
 
-// ReadCount reads the response to a request of ToCount.
-func ReadCount(response []byte) (Counted, error) {
-	used := dialect.Generate.Usage(response)
+// ReadCount reads the response to a request of ToCount or CountBody on a route.
+func ReadCount(path string, response []byte) (Counted, error) {
+	form, _ := dialect.FormOf(path)
+	used := form.Usage(response)
 	c := Counted{Tokens: used.Prompt, Cached: used.Cached, Took: used.Prefill}
 	if c.Tokens <= 0 {
 		return Counted{}, errors.New("count tokens: the engine reports none")

@@ -1,7 +1,8 @@
 // Package resume decides how another engine generates the rest of a broken response. It makes the requests' bodies and reads small
 // responses. It sends nothing, and has no clock.
 //
-// Decide returns the best Method that is not refused. The gateway tries the methods in this order until one works:
+// Decide returns the best Method that is not refused. The gateway tries the methods in this order until one works, except that
+// Prefill comes first on /v1, where Ollama then reads the client's request itself:
 //
 //   - Raw: ask the engine for the prompt that it would make of the client's request (Render, ReadRendering). Then let it go on
 //     after that prompt and the client's text (RawBody).
@@ -12,14 +13,14 @@
 //   - Replay: send the client's request again. The gateway drops the part that the client has. NeedsSeed and WithSeed make
 //     requests repeatable before they are first sent.
 //
-// Before Raw and Probe, the engine counts the tokens of the prompt and of the client's text (ToCount, ReadCount). With the other
-// methods, or if that has failed, it counts the prompt at the end (CountBody). The rest of a response in JSON counts only if the whole is
+// Before a continuation without tools, an Ollama counts the tokens of the prompt and of the client's text (ToCount, CountBody,
+// ReadCount). Otherwise, or if that has failed, the engine counts the prompt at the end. The rest of a response in JSON counts only if the whole is
 // valid (FormatOf).
 //
-// Invariants: the second engine gets the same request as the first, with the same defaults. Defaults differ between
-// APIs, so Ollama's own code converts /v1 requests. A limit of tokens holds for the whole response. If the parts cannot
-// be joined exactly, the result is an error, never another response. Replay is the last resort, and is never refused.
-// The long texts of a request are never decoded: see outline.
+// Invariants: the second engine gets only the settings that the client has set, so the same defaults apply. A limit of tokens
+// holds for the whole response. If the parts cannot be joined exactly, the result is an error, never another response. Replay is
+// the last resort, and is never refused. The long texts of a request are never decoded. Only /v1/messages and /v1/responses are
+// converted, because Ollama cannot render them: see source.
 package resume
 
 import (
@@ -78,6 +79,9 @@ type Facts struct {
 
 	// IsSupported says that the engine is known to be cluster.OldestOllama or later. ReadShow does not know that.
 	IsSupported bool
+	// TruncatesAlways says that the engine is an Ollama before 0.41, which truncates a long prompt on
+	// /v1/messages and /v1/responses too. ReadShow does not know that either.
+	TruncatesAlways bool
 }
 
 // isOllama reports whether the engine is an Ollama, so that Ollama's own code reads the request.
@@ -131,7 +135,9 @@ func Decide(resp Response, facts Facts) (Method, string) {
 		return Finish, "the output limit is reached"
 	}
 
-	mayBeMalformedCall := resp.Suspect && facts.Parser != "" && r.path != dialect.CompletionsRoute
+	// A raw response would bypass the parser, and turn a malformed tool call into text.
+	mayBeMalformedCall := resp.Suspect && facts.Parser != ""
+	prefersPrefill := mayBeMalformedCall || !r.isOnAPI()
 	switch {
 	case resp.Text == "" && resp.Thinking == "":
 		return Replay, "nothing was sent yet"
@@ -141,8 +147,7 @@ func Decide(resp Response, facts Facts) (Method, string) {
 		return Replay, "the response has a part that cannot be put into a prompt"
 	case r.format && !r.continuesFormat(facts):
 		return Replay, "the request asks for structured output, and a grammar cannot start in the middle"
-	case mayBeMalformedCall && r.whyNoPrefill(resp, facts) == "":
-		// A raw response would bypass the parser, and turn a malformed tool call into text.
+	case prefersPrefill && r.whyNoPrefill(resp, facts) == "":
 		return Prefill, ""
 	}
 
@@ -203,41 +208,37 @@ func (r *request) continuesFormat(facts Facts) bool {
 // decideRaw chooses between Raw and Probe, or returns Replay if neither is possible. If the model thinks, or Ollama parses its output,
 // the model may have generated more before the text than the client has seen.
 func (r *request) decideRaw(resp Response, facts Facts) (Method, string) {
-	n := r.native
-	switch {
-	case r.tools:
+	if r.tools {
 		return Replay, "a raw response is not parsed for tool calls"
-	case n == nil:
-		return Replay, "Ollama cannot convert this request"
 	}
 
 	// A raw response lacks the "context" field of /api/generate, but a regenerated one has it. Regenerating fails if the text differs from
 	// the client's, so it is chosen only where that cannot happen, or where the client evidently uses the context.
-	losesContext := resp.Text != "" && n.returnsContext(resp) && !passesText(facts)
-	prefersContext := resp.Paused || resp.Unsent || n.hasContext()
+	losesContext := resp.Text != "" && r.returnsContext() && !passesText(facts)
+	prefersContext := resp.Paused || resp.Unsent || r.hasContext()
 	if losesContext && prefersContext {
 		return Replay, "a raw response has no context, and the model's parser cannot start in the middle of the text"
 	}
 
-	willThink := facts.Thinks && n.thinks()
+	willThink := facts.Thinks && !r.forbidsThinking()
 	switch {
-	case resp.Thinking != "" && !n.chatLike():
+	case resp.Thinking != "" && !r.chatLike():
 		return Replay, "the response includes thinking, and the prompt is not a list of messages"
 	case resp.Thinking != "":
 		return Probe, "the response includes thinking before the text"
-	case n.generate != nil && n.generate.Raw:
+	case r.isRaw():
 		return Raw, ""
-	case n.generate != nil && facts.Jinja:
+	case r.hasPrompt() && facts.Jinja:
 		// Ollama leaves the thinking in the text here, so the client has seen all output.
 		return Raw, ""
-	case willThink && !n.chatLike():
+	case willThink && !r.chatLike():
 		return Replay, "it is a thinking model, and the prompt is not a list of messages"
 	case willThink:
 		return Probe, "it is a thinking model"
 	case r.format:
 		// The grammar allows no output before the text.
 		return Raw, ""
-	case facts.Parser != "" && n.chatLike() && !n.hasContext():
+	case facts.Parser != "" && r.chatLike() && !r.hasContext():
 		return Probe, "Ollama parses this model's output"
 	}
 	return Raw, ""

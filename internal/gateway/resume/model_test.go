@@ -137,7 +137,7 @@ func FuzzNothingPanics(f *testing.F) {
 				if format := newFormat(a.Body); format != nil {
 					format.Allows([]byte(text), true)
 				}
-				made := [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), probed.Bytes(), prefill, trial.Bytes()}
+				made := [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), probed.Bytes(), prefill.Bytes(), trial.Bytes()}
 				for i, err := range []error{err1, err2, err3, err4, err5, err6} {
 					if err == nil && !json.Valid(made[i]) {
 						t.Errorf("%s %+v: body %d of %q is no JSON: %q", path, facts, i, body, made[i])

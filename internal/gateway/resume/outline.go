@@ -3,7 +3,6 @@ package resume
 import (
 	"bytes"
 	"crypto/rand"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,8 +15,8 @@ import (
 // is replaced by a mark: a short placeholder that consists of a prefix and a number. When the converted request is written, the texts
 // take the places of their marks again.
 type outline struct {
-	prefix string           // the start of every mark; random, so that no client writes it
-	texts  []rawjson.Pieces // the escaped texts, by the number of their mark
+	prefix string            // the start of every mark; random, so that no client writes it
+	texts  []rawjson.Escaped // the escaped texts, by the number of their mark
 }
 
 // The limits of a request that Ollama's converters get. The converters take up to 1.3 KB of memory for each JSON value.
@@ -37,8 +36,8 @@ var errTooDetailed = errors.New("read request: it has too many parts")
 
 // textKeys are the members whose strings the converters pass on, or join, without reading them.
 var textKeys = []string{
-	"content", "text", "prompt", "system", "instructions", "thinking", "reasoning", "encrypted_content", "input",
-	"output", "suffix", "template", "images", "image_url", "url", "data",
+	"content", "text", "system", "instructions", "thinking", "encrypted_content", "input", "output",
+	"image_url", "url", "data",
 }
 
 // longTexts calls yield with each text that gets a mark. It reports whether the rest of the request is within maxValues and maxOutline.
@@ -104,12 +103,9 @@ func innerValues(text rawjson.Escaped) (values int) {
 	return values
 }
 
-// convertible reports whether a request is within the limits of an outline.
-func convertible(body rawjson.Value) bool { return longTexts(body, func(rawjson.Escaped) {}) }
-
 // newOutline returns a request with marks in the place of its long texts.
 func newOutline(body rawjson.Value) (*outline, []byte, error) {
-	if !convertible(body) {
+	if !longTexts(body, func(rawjson.Escaped) {}) {
 		return nil, nil, errTooDetailed
 	}
 
@@ -126,35 +122,24 @@ func newOutline(body rawjson.Value) (*outline, []byte, error) {
 }
 
 // mark returns a new mark for an escaped text.
-func (o *outline) mark(text ...[]byte) string {
+func (o *outline) mark(text rawjson.Escaped) string {
 	o.texts = append(o.texts, text)
 	return fmt.Sprintf("%s%0*d", o.prefix, numberLength, len(o.texts)-1)
 }
 
-// write returns a request as JSON, with these fields, and with the texts in the places of their marks.
-func (o *outline) write(request any, fields ...rawjson.Field) (body rawjson.Pieces, err error) {
-	var short bytes.Buffer
-	encoder := json.NewEncoder(&short)
-	// Escaping HTML would only lengthen the request.
-	encoder.SetEscapeHTML(false)
-	if err := encoder.Encode(request); err != nil {
-		return nil, fmt.Errorf("write body: %w", err)
-	}
-
-	rest := rawjson.Set(bytes.TrimSpace(short.Bytes()), fields...)
-	for {
-		before, after, found := bytes.Cut(rest, []byte(o.prefix))
-		body = append(body, before)
-		if !found {
-			return body, nil
+// fill returns a body with the texts in the places of their marks. No mark may span two pieces.
+func (o *outline) fill(short rawjson.Pieces) (body rawjson.Pieces, err error) {
+	for _, piece := range short {
+		parts := bytes.Split(piece, []byte(o.prefix))
+		body = append(body, parts[0])
+		for _, part := range parts[1:] {
+			digits := part[:min(len(part), numberLength)]
+			number, err := strconv.Atoi(string(digits))
+			if err != nil || number < 0 || number >= len(o.texts) {
+				return nil, errors.New("write body: the conversion changed a string")
+			}
+			body = append(body, o.texts[number], part[len(digits):])
 		}
-
-		digits := after[:min(len(after), numberLength)]
-		number, err := strconv.Atoi(string(digits))
-		if err != nil || number < 0 || number >= len(o.texts) {
-			return nil, errors.New("write body: the conversion changed a string")
-		}
-		body = append(body, o.texts[number]...)
-		rest = after[len(digits):]
 	}
+	return body, nil
 }

@@ -6,19 +6,17 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/ollama/ollama/api"
+
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/dialect/native"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
 func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
 	long := strings.NewReplacer("TEXT", strings.Repeat(`say \"a<b\"\n\u00e9 `, 9), "IMAGE", strings.Repeat(`aGkg`, 30))
 	for _, body := range []string{
-		`{"model":"m","prompt":"TEXT","suffix":"TEXT","system":"TEXT","images":["IMAGE","IMAGE"],"options":{"stop":["TEXT"]}}`,
-		`{"messages":[{"role":"user","content":"TEXT","images":["IMAGE"]},{"role":"assistant","thinking":"TEXT","content":"x"}]}`,
-		`{"messages":[{"role":"user","content":[{"type":"text","text":"TEXT"},{"type":"image_url","image_url":{"url":"data:image/png;base64,IMAGE"}}]}]}`,
-		`{"messages":[{"role":"assistant","tool_calls":[{"id":"IMAGE","function":{"name":"f","arguments":"{\"text\":\"IMAGE\"}"}}]},
-			{"role":"tool","tool_call_id":"IMAGE","content":"TEXT"}]}`,
-		`{"system":[{"type":"text","text":"TEXT"},{"type":"text","text":"TEXT"}],"messages":[{"role":"user","content":[
+		`{"max_tokens":9,"system":[{"type":"text","text":"TEXT"},{"type":"text","text":"TEXT"}],"messages":[{"role":"user","content":[
 			{"type":"image","source":{"type":"base64","media_type":"image/png","data":"IMAGE"}},{"type":"text","text":"TEXT"},
 			{"type":"tool_result","tool_use_id":"1","content":"TEXT"}]},
 			{"role":"assistant","content":[{"type":"thinking","thinking":"TEXT"},{"type":"tool_use","id":"1","name":"f","input":{"text":"TEXT"}}]}]}`,
@@ -29,70 +27,36 @@ func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
 		f.Add(long.Replace(body))
 	}
 	f.Fuzz(func(t *testing.T, body string) {
-		object, err := firstObject([]byte(body))
-		if err != nil || !convertible(object) {
-			return
-		}
-		for _, path := range []string{dialect.ChatRoute, dialect.GenerateRoute, dialect.ChatCompletionsRoute, dialect.CompletionsRoute, dialect.MessagesRoute, dialect.ResponsesRoute} {
-			whole, err := decode(path, object, plain)
-			if err != nil {
-				continue // the first engine would have refused the request
+		for _, path := range []string{dialect.MessagesRoute, dialect.ResponsesRoute} {
+			whole, err := native.Convert(path, []byte(body), native.Model{})
+			if err != nil || len(body) > 4<<10 {
+				continue // the first engine would have refused the request, or Convert takes its images out
 			}
-			short, err := convert(path, object, plain)
+			s, err := sourceOf(Response{Path: path, Body: []byte(body)}, plain)
 			if err != nil {
-				continue // the response is asked for again from the beginning
+				continue // the response is regenerated
 			}
-			got, err := short.write(map[string]any{"chat": short.chat, "generate": short.generate})
+			got, err := s.write(s.Object)
 			if err != nil {
 				t.Fatal(err)
 			}
-			var read struct { // as the next engine reads it
-				Chat     json.RawMessage
-				Generate json.RawMessage
-			}
-			if err := json.Unmarshal(got.Bytes(), &read); err != nil {
-				t.Fatalf("%s: %v", got.Bytes(), err)
-			}
-			want, err := json.Marshal(whole.chat)
-			if whole.generate != nil {
-				want, err = json.Marshal(whole.generate)
-				read.Chat = read.Generate
-			}
-			if err != nil {
-				t.Fatal(err)
-			}
-			sameJSON(t, again(t, read.Chat, whole.generate != nil), string(again(t, want, whole.generate != nil)))
+			sameJSON(t, asOllamaReads(t, got.Bytes()), string(asOllamaReads(t, whole.Body)))
 		}
 	})
 }
 
-// again reads and writes a request with Ollama's types, since one image has several spellings.
-func again(t *testing.T, request []byte, generate bool) []byte {
+// asOllamaReads reads and writes a request with Ollama's type, since one image has several spellings.
+func asOllamaReads(t *testing.T, request []byte) []byte {
 	t.Helper()
-	path := dialect.ChatRoute
-	if generate {
-		path = dialect.GenerateRoute
-	}
-	n, err := decode(path, request, plain)
-	if err != nil {
+	var chat api.ChatRequest
+	if json.Unmarshal(request, &chat) != nil {
 		return []byte(`"refused"`)
 	}
-	text, err := json.Marshal([]any{n.chat, n.generate})
+	text, err := json.Marshal(chat)
 	if err != nil {
 		t.Fatal(err)
 	}
 	return text
-}
-
-func TestLongTextsDoNotKeepAResponseFromGoingOn(t *testing.T) {
-	message := `{"role":"user","content":"` + strings.Repeat("word ", 30) + `"}`
-	for messages, want := range map[int]Method{16_000: Raw, 17_000: Replay} {
-		body := []byte(`{"model":"m","messages":[` + strings.Repeat(message+",", messages-1) + message + `]}`)
-		got, why := Decide(Response{Path: dialect.ChatCompletionsRoute, Body: body, Text: "Once", Pieces: 1}, plain)
-		if seeded := NeedsSeed(dialect.ChatCompletionsRoute, body, plain); got != want || seeded != (want == Replay) {
-			t.Errorf("%d messages: %s (%s), seed %v; want %s", messages, got, why, seeded, want)
-		}
-	}
 }
 
 func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
@@ -101,7 +65,7 @@ func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
 	_, whole, err2 := RenderWhole(a, plain)
 	raw, err3 := RawBody(a, rendered("x", 0), plain)
 	prefill, err4 := PrefillBody(a, llama)
-	for i, body := range [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), prefill} {
+	for i, body := range [][]byte{render.Bytes(), whole.Bytes(), raw.Bytes(), prefill.Bytes()} {
 		var got struct{ Model string }
 		if err := json.Unmarshal(body, &got); err != nil || got.Model != "m" {
 			t.Errorf("body %d is %s: %v", i, body, []error{err1, err2, err3, err4}[i])
@@ -111,24 +75,33 @@ func TestTheRestIsAskedOfTheModelBehindAnAlias(t *testing.T) {
 
 func TestWhatAgentsAndLongChatsBringCanBeConverted(t *testing.T) {
 	call := func(arguments string) string {
-		return `{"role":"assistant","tool_calls":[{"id":"1","type":"function","function":{"name":"write","arguments":` + string(rawjson.Quote(arguments)) + `}}]}`
+		return `{"type":"function_call","call_id":"1","name":"write","arguments":` + string(rawjson.Quote(arguments)) + `}`
 	}
+	list := func(item string, n int) string { return strings.Repeat(item+",", n-1) + item }
+	message := `{"role":"user","content":"` + strings.Repeat("word ", 30) + `"}`
 	code := call(`{"path":"a.go","text":"` + strings.Repeat(`f(a, []int{1, 2}, \"x\")\n`, 2000) + `"}`)
-	numbers := `{"a":[` + strings.Repeat("1,", maxValues) + `1]}`
+	numbers := call(`{"a":[` + strings.Repeat("1,", maxValues) + `1]}`)
 	for name, tc := range map[string]struct {
-		path, fields string
-		within       bool
+		input string
+		want  error
 	}{
-		"a context of 250,000 tokens": {dialect.GenerateRoute, `"prompt":"x","context":[` + strings.Repeat("12345,", 250_000) + `1]`, true},
-		"5,000 messages":              {dialect.ChatRoute, `"messages":[` + strings.Repeat(`{"role":"user","content":"hello"},`, 5000) + `{}]`, true},
-		"tools that wrote much code":  {dialect.ChatCompletionsRoute, `"messages":[` + strings.Repeat(code+",", 11) + code + `]`, true},
-		"quotes as .NET writes them":  {dialect.ChatCompletionsRoute, `"messages":[` + strings.Repeat(strings.ReplaceAll(code, `\"`, `\u0022`)+",", 11) + code + `]`, true},
-		"too many values in a call":   {dialect.ChatCompletionsRoute, `"messages":[` + call(numbers) + `]`, false},
-		"the same with hidden commas": {dialect.ChatCompletionsRoute, `"messages":[` + strings.ReplaceAll(call(numbers), "1,", `1\u002c`) + `]`, false},
+		"5,000 messages":              {list(message, 5000), nil},
+		"17,000 messages":             {list(message, 17_000), errTooDetailed},
+		"tools that wrote much code":  {list(code, 12), nil},
+		"quotes as .NET writes them":  {list(strings.ReplaceAll(code, `\"`, `\u0022`), 12), nil},
+		"too many values in a call":   {numbers, errTooDetailed},
+		"the same with hidden commas": {strings.ReplaceAll(numbers, "1,", `1\u002c`), errTooDetailed},
 	} {
-		_, err := convert(tc.path, rawjson.Value(`{"model":"m",`+tc.fields+`}`), plain)
-		if tc.within && err != nil || !tc.within && !errors.Is(err, errTooDetailed) {
-			t.Errorf("%s: %v", name, err)
+		body := []byte(`{"model":"m","input":[` + tc.input + `]}`)
+		if _, _, err := Render(Response{Path: dialect.ResponsesRoute, Body: body}, plain); !errors.Is(err, tc.want) {
+			t.Errorf("%s: got the error %v, want %v", name, err, tc.want)
 		}
+	}
+}
+
+func TestAChatCompletionOfAnySizeIsRenderedByOllama(t *testing.T) {
+	body := []byte(`{"model":"m","messages":[` + strings.Repeat(`{"role":"user","content":"a"},`, maxValues) + `{}]}`)
+	if _, _, err := Render(Response{Path: dialect.ChatCompletionsRoute, Body: body}, plain); err != nil {
+		t.Errorf("got the error %v, want none", err)
 	}
 }

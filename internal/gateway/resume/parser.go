@@ -9,7 +9,6 @@ import (
 	"github.com/ollama/ollama/model/parsers"
 	thinktags "github.com/ollama/ollama/thinking"
 
-	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -32,8 +31,8 @@ type Parser func(piece Output, isLast bool) Output
 // ParserOf returns the Parser for a continuation by Raw or Probe, or nil if it needs none. plain is the rendered prompt. whole is the
 // prompt rendered with the partial response at its end, and is nil for Raw.
 func ParserOf(resp Response, plain Rendering, whole *Rendering, facts Facts) (Parser, error) {
-	n, err := nativeOf(resp, facts)
-	if err != nil || !n.isParsed(resp, facts) {
+	r, err := parseRequest(resp.Path, resp.Body, facts)
+	if err != nil || !r.isParsed(resp, facts) {
 		return nil, err
 	}
 
@@ -42,7 +41,7 @@ func ParserOf(resp Response, plain Rendering, whole *Rendering, facts Facts) (Pa
 		return allText, nil
 	}
 
-	m, err := n.readMarkup(plain, *whole)
+	m, err := r.readMarkup(plain, *whole)
 	if err != nil {
 		return nil, err
 	}
@@ -71,19 +70,16 @@ func ParserOf(resp Response, plain Rendering, whole *Rendering, facts Facts) (Pa
 }
 
 // isParsed reports whether a continuation goes through emptyTemplate, and so through the model's parser.
-func (n *native) isParsed(resp Response, facts Facts) bool {
-	if resp.onlyCount {
+func (r *request) isParsed(resp Response, facts Facts) bool {
+	switch {
+	case resp.onlyCount:
 		return false
-	}
-	if resp.Text == "" {
+	case resp.onlyContext:
+		return true
+	case resp.Text == "":
 		return resp.Background
 	}
-	return n.returnsContext(resp) && passesText(facts)
-}
-
-// returnsContext reports whether the client gets the "context" field, which has the tokens of the prompt and the response.
-func (n *native) returnsContext(resp Response) bool {
-	return canonicalRoute(resp.Path) == dialect.GenerateRoute && !n.generate.Raw
+	return r.returnsContext() && passesText(facts)
 }
 
 // passesText reports whether a model's parser lets the rest of a text through, even if it takes that for thinking.
@@ -123,8 +119,8 @@ type markup struct{ opening, closing string }
 
 // readMarkup finds the markup in a rendering of RenderWhole for a response that has only thinking. After the prompt, that rendering has
 // the opening markup, a sentinel for the thinking, the closing markup, and a sentinel for the text.
-func (n *native) readMarkup(plain, whole Rendering) (markup, error) {
-	added, hasPrompt := n.cutPrompt(plain, whole)
+func (r *request) readMarkup(plain, whole Rendering) (markup, error) {
+	added, hasPrompt := r.cutPrompt(plain, whole)
 	opening, rest, _ := bytes.Cut(added, []byte(thinkingSentinel))
 	closing, _, hasBoth := bytes.Cut(rest, []byte(textSentinel))
 

@@ -22,9 +22,10 @@ func TestThinkingGoesOnWhereverItsParserLetsIt(t *testing.T) {
 			parser: "qwen3.5", closing: "\n</think>\n\n", fromEngine: []Output{{Thinking: " see"}, {Text: "Yes"}},
 		},
 		"Ollama's parser waits for an opening": {
-			parser: "gemma4", opening: "<|channel>thought\n", closing: "\n<channel|>",
-			fromEngine: []Output{{Text: " see"}, {Text: "\n<channel|>"}, {Text: "Yes"}},
+			parser: "ministral", opening: "[THINK]", closing: "[/THINK]",
+			fromEngine: []Output{{Text: " see"}, {Text: "[/THINK]"}, {Text: "Yes"}},
 		},
+		"Ollama's parser drops a closing tag that has no opening": {parser: "gemma4", opening: "<|channel>thought\n", closing: "\n<channel|>"},
 		"a template with tags": {
 			opening: "<think>", closing: "</think>\n", fromEngine: []Output{{Text: " see</th"}, {Text: "ink>\n\n"}, {Text: "Yes"}},
 		},
@@ -119,7 +120,7 @@ func TestThinkingGoesOnAfterTheTextOfAContext(t *testing.T) {
 	if got, want := sent.Get("prompt").Str, prompt+"<think>Let me"; got != want {
 		t.Errorf("got the prompt %q, want %q", got, want)
 	}
-	if got, want := sent.Get("[raw,template,context,think,format]").Raw, `["{{ .Prompt }}",[],true,"json"]`; got != want {
+	if got, want := sent.Get("[raw,template,context,think,format]").Raw, `["{{ .Prompt }}",[],true,{"type":"object"}]`; got != want {
 		t.Errorf("got the fields %s, want %s", got, want)
 	}
 }

@@ -11,7 +11,7 @@ import (
 // PrefillBody returns the client's request as a stream, with the client's thinking and text at the end of the prompt. An Ollama and a
 // llama-server continue a final assistant message by default. Newer llama-servers also read continue_final_message, even if they were
 // started with another setting. vLLM and SGLang need that field.
-func PrefillBody(resp Response, facts Facts) ([]byte, error) {
+func PrefillBody(resp Response, facts Facts) (rawjson.Pieces, error) {
 	r, err := parseRequest(resp.Path, resp.Body, facts)
 	if err != nil {
 		return nil, err
@@ -33,6 +33,9 @@ func PrefillBody(resp Response, facts Facts) ([]byte, error) {
 		fields = append(fields, field("continue_final_message", "true"), field("add_generation_prompt", "false"))
 	}
 
+	if resp.onlyCount {
+		return rawjson.With(r.Object, resp.withModel(append(fields, r.countFields(facts)...)...)...), nil
+	}
 	if limit := r.limit(facts); limit >= 0 {
 		rest := limit - resp.Pieces
 		if rest <= 0 {
@@ -42,7 +45,7 @@ func PrefillBody(resp Response, facts Facts) ([]byte, error) {
 	}
 
 	fields = append(fields, field("stream", "true"))
-	return rawjson.With(r.Object, resp.withModel(fields...)...).Bytes(), nil
+	return rawjson.With(r.Object, resp.withModel(fields...)...), nil
 }
 
 // limitFields returns the fields that limit the response to the given number of tokens.
@@ -57,7 +60,11 @@ func (r *request) limitFields(tokens int, facts Facts) (fields []rawjson.Field) 
 	}
 
 	limit := numberField(r.ollamaLimitName(), tokens)
-	if r.path != dialect.ChatRoute && r.path != dialect.GenerateRoute {
+	if limit.Name == "max_completion_tokens" {
+		// Ollama 0.40 reads only the older name.
+		return append(fields, limit, numberField("max_tokens", tokens))
+	}
+	if !r.isOnAPI() {
 		return append(fields, limit)
 	}
 	if options, ok := withOption(r.Object, limit); ok {

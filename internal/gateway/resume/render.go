@@ -2,13 +2,10 @@ package resume
 
 import (
 	"bytes"
-	"cmp"
 	"errors"
 	"fmt"
-	"maps"
+	"slices"
 	"strings"
-
-	"github.com/ollama/ollama/api"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
@@ -37,26 +34,18 @@ type Rendering struct {
 // Render returns the request that asks an Ollama for the prompt of a client's request. It loads the model, with the client's
 // options, and generates nothing.
 func Render(resp Response, facts Facts) (path string, body rawjson.Pieces, err error) {
-	// A request of Ollama's own API is not converted, so that it keeps the fields that only a newer Ollama knows.
-	path = canonicalRoute(resp.Path)
-	if path == dialect.ChatRoute || path == dialect.GenerateRoute {
-		object, err := firstObject(resp.Body)
-		if err != nil {
-			return "", nil, err
-		}
-		return path, rawjson.With(object, resp.renderOnlyFields()...), nil
-	}
-
-	n, err := nativeOf(resp, facts)
+	s, err := sourceOf(resp, facts)
 	if err != nil {
 		return "", nil, err
 	}
-	if n.chat != nil {
-		body, err = n.write(n.chat, resp.renderOnlyFields()...)
-		return dialect.ChatRoute, body, err
+
+	// Ollama renders a completion too, but leaves the prompt out of its response.
+	if s.path == dialect.CompletionsRoute {
+		body, err = s.write(s.newBody(), slices.Concat(s.fields("prompt", "suffix"), resp.renderOnlyFields())...)
+		return dialect.GenerateRoute, body, err
 	}
-	body, err = n.write(n.generate, resp.renderOnlyFields()...)
-	return dialect.GenerateRoute, body, err
+	body, err = s.write(s.Object, resp.renderOnlyFields()...)
+	return s.path, body, err
 }
 
 // renderOnlyFields returns the fields with which a request asks for the prompt alone.
@@ -67,33 +56,48 @@ func (resp Response) renderOnlyFields() []rawjson.Field {
 // RenderWhole returns a request like Render's, for a conversation whose last message is the partial response: the thinking that the
 // client has, and the sentinel instead of its text. If the text has not begun, thinkingSentinel stands for the thinking.
 func RenderWhole(resp Response, facts Facts) (path string, body rawjson.Pieces, err error) {
-	n, err := nativeOf(resp, facts)
+	s, err := sourceOf(resp, facts)
 	if err != nil {
 		return "", nil, err
 	}
-	if !n.chatLike() {
+	if !s.chatLike() {
 		return "", nil, errors.New("render a partial response: the prompt is not a list of messages")
 	}
 
-	partial := api.Message{Role: "assistant", Thinking: resp.Thinking, Content: textSentinel}
+	thinking := resp.Thinking
 	if resp.Text == "" {
-		partial.Thinking = thinkingSentinel
+		thinking = thinkingSentinel
+	}
+	if s.hasPrompt() {
+		body, err = s.writeAsChat(resp, assistantMessage(dialect.ChatRoute, textSentinel, thinking))
+		return dialect.ChatRoute, body, err
 	}
 
-	// Only a chat can end in an assistant message, so a generate request becomes one.
-	chat := n.chat
-	if chat == nil {
-		g := n.generate
-		chat = &api.ChatRequest{Model: g.Model, Options: g.Options, Think: g.Think, Truncate: g.Truncate, Shift: g.Shift}
-		if g.System != "" {
-			chat.Messages = append(chat.Messages, api.Message{Role: "system", Content: g.System})
+	messages := s.Get("messages")
+	if !messages.IsArray() {
+		return "", nil, errors.New("render a partial response: the request has no messages")
+	}
+	whole := rawjson.Field{Name: "messages", Value: withElement(messages, assistantMessage(s.path, textSentinel, thinking))}
+	body, err = s.write(s.Object, append(resp.renderOnlyFields(), whole)...)
+	return s.path, body, err
+}
+
+// writeAsChat writes the request that renders a single prompt as a chat, because only that can end
+// in an assistant message.
+func (s source) writeAsChat(resp Response, last string) (rawjson.Pieces, error) {
+	fields := append(resp.renderOnlyFields(), s.options())
+	messages := rawjson.Literal("[")
+	if s.isOnAPI() {
+		fields = append(fields, s.fields("think")...)
+		if system := s.Get("system"); !system.IsEmpty() {
+			messages = append(messages, []byte(`{"role":"system","content":`), system, []byte("},"))
 		}
-		chat.Messages = append(chat.Messages, api.Message{Role: "user", Content: g.Prompt, Images: g.Images})
 	}
 
-	chat.Messages = append(chat.Messages, partial)
-	body, err = n.write(chat, resp.renderOnlyFields()...)
-	return dialect.ChatRoute, body, err
+	content := rawjson.Field{Name: "content", Value: extendedString(s.Get("prompt").Inside(), "")}
+	question := rawjson.With([]byte(`{"role":"user"}`), content, imagesField(slices.Collect(s.images)))
+	messages = slices.Concat(messages, question, rawjson.Literal(","+last+"]"))
+	return s.write(s.newBody(), append(fields, rawjson.Field{Name: "messages", Value: messages})...)
 }
 
 // ReadRendering reads the response to a request of Render or RenderWhole. The result shares the response's memory.
@@ -115,36 +119,36 @@ func ReadRendering(response []byte) (Rendering, error) {
 
 // RawBody returns the body for /api/generate with which an Ollama goes on after a prompt and the client's text, as a stream.
 func RawBody(resp Response, plain Rendering, facts Facts) (rawjson.Pieces, error) {
-	n, err := nativeOf(resp, facts)
+	s, err := sourceOf(resp, facts)
 	if err != nil {
 		return nil, err
 	}
-	return n.continuationBody(resp, plain, nil, facts)
+	return s.continuationBody(resp, plain, nil, facts)
 }
 
 // ProbedBody is RawBody with the template's own text before the response, which whole shows. It returns an error if the
 // template changes the prompt for a response that has begun.
 func ProbedBody(resp Response, plain, whole Rendering, facts Facts) (rawjson.Pieces, error) {
-	n, err := nativeOf(resp, facts)
+	s, err := sourceOf(resp, facts)
 	if err != nil {
 		return nil, err
 	}
 
 	// A response that broke off in its thinking goes on after the template's opening tag and the thinking so far.
 	if resp.Text == "" {
-		m, err := n.readMarkup(plain, whole)
+		m, err := s.readMarkup(plain, whole)
 		if err != nil {
 			return nil, err
 		}
-		return n.continuationBody(resp, plain, rawjson.Quote(m.opening+resp.Thinking).Inside(), facts)
+		return s.continuationBody(resp, plain, rawjson.Quote(m.opening+resp.Thinking).Inside(), facts)
 	}
 
-	added, ok := n.cutPrompt(plain, whole)
-	hasThinking := resp.Thinking != "" || (facts.Thinks && n.thinks())
+	added, ok := s.cutPrompt(plain, whole)
+	hasThinking := resp.Thinking != "" || (facts.Thinks && !s.forbidsThinking())
 	if !ok && !hasThinking {
 		// Some templates turn thinking off with an empty block at the prompt's end, and leave that out before a partial response.
 		if before, _, found := bytes.Cut(whole.Text, []byte(textSentinel)); found && bytes.HasPrefix(plain.Text, before) {
-			return n.continuationBody(resp, plain, nil, facts)
+			return s.continuationBody(resp, plain, nil, facts)
 		}
 	}
 	if !ok {
@@ -159,12 +163,12 @@ func ProbedBody(resp Response, plain, whole Rendering, facts Facts) (rawjson.Pie
 		return nil, errors.New("resume from the rendered prompt: the template does not include the thinking")
 	}
 
-	return n.continuationBody(resp, plain, before, facts)
+	return s.continuationBody(resp, plain, before, facts)
 }
 
 // cutPrompt returns what whole has after the client's prompt. It compares escaped bytes, because the same engine has escaped both.
-func (n *native) cutPrompt(plain, whole Rendering) (added []byte, found bool) {
-	if !n.hasContext() {
+func (r *request) cutPrompt(plain, whole Rendering) (added []byte, found bool) {
+	if !r.hasContext() {
 		return bytes.CutPrefix(whole.Text, plain.Text)
 	}
 
@@ -180,68 +184,77 @@ func (n *native) cutPrompt(plain, whole Rendering) (added []byte, found bool) {
 	return nil, false
 }
 
-// nativeOf converts the client's request to Ollama's own API.
-func nativeOf(resp Response, facts Facts) (*native, error) {
-	object, err := firstObject(resp.Body)
-	if err != nil {
-		return nil, err
-	}
-	return convert(canonicalRoute(resp.Path), object, facts)
-}
-
 // continuationBody writes the request that continues a response. Its prompt consists of plain, the escaped text between, and
 // the client's text.
-func (n *native) continuationBody(resp Response, plain Rendering, between []byte, facts Facts) (rawjson.Pieces, error) {
-	images := n.images()
+func (s source) continuationBody(resp Response, plain Rendering, between []byte, facts Facts) (rawjson.Pieces, error) {
+	images := slices.Collect(s.images)
 	if err := plain.checkImages(len(images)); err != nil {
 		return nil, err
 	}
 
 	prompt := plain.Text
-	if facts.Renderer != "" && n.chatLike() {
+	if facts.Renderer != "" && s.chatLike() {
 		// A built-in renderer writes a BOS token that the tokenizer adds too. Ollama normally removes one of the two,
 		// but in raw mode it does so only for Gemma.
 		prompt, _ = prompt.CutPrefix(facts.BOS)
 	}
-
-	// The long prompt stays out of the struct. n.write puts it in the place of this placeholder.
-	placeholder := n.mark(prompt, between, rawjson.Quote(resp.Text).Inside())
-	out := n.rawRequest(placeholder, images)
-
-	if resp.onlyCount {
-		out.Options["num_predict"] = 1
-		out.Stream = new(false)
-		out.Logprobs = false
-		out.TopLogprobs = 0
-		return n.write(out, resp.withModel(field("keep_alive", renderKeepAlive))...)
+	text := rawjson.Pieces{[]byte(`"`), prompt, between, rawjson.Quote(resp.Text).Inside(), []byte(`"`)}
+	fields := []rawjson.Field{{Name: "prompt", Value: text}}
+	if len(images) > 0 {
+		fields = append(fields, imagesField(images))
 	}
-	if resp.onlyContext {
-		out.Options["num_predict"] = 1
-		out.Stream = new(false)
-		return n.writeTemplated(out, resp)
+
+	output, err := s.outputFields(resp, facts)
+	if err != nil {
+		return nil, err
+	}
+	fields = slices.Concat(fields, output, s.modeFields(resp, facts))
+	return s.write(s.newBody(), resp.withModel(fields...)...)
+}
+
+// outputFields returns the fields that say how much a continuation generates, and how it responds.
+func (r *request) outputFields(resp Response, facts Facts) ([]rawjson.Field, error) {
+	oneToken := []rawjson.Field{r.options(field("num_predict", "1")), field("stream", "false")}
+	switch {
+	case resp.onlyCount:
+		return append(oneToken, field("keep_alive", renderKeepAlive)), nil
+	case resp.onlyContext:
+		return append(oneToken, r.fields("keep_alive")...), nil
 	}
 
 	// The output limit holds for the whole response, including the part that the client has.
-	original := request{native: n}
-	if limit := original.limit(Facts{NumPredict: facts.NumPredict}); limit >= 0 {
+	options := r.options()
+	if limit := r.limit(facts); limit >= 0 {
 		rest := limit - resp.Pieces
 		if rest <= 0 {
 			return nil, errors.New("resume from the rendered prompt: the output limit is already reached")
 		}
-		out.Options["num_predict"] = rest
+		options = r.options(numberField("num_predict", rest))
+	}
+	return append(r.responseFields(), options, field("stream", "true")), nil
+}
+
+// modeFields returns the fields with which a continuation's prompt reaches the model unchanged.
+func (r *request) modeFields(resp Response, facts Facts) []rawjson.Field {
+	// Raw mode still applies the model's own options, such as stop sequences. It would also parse
+	// thinking, so that is turned off.
+	if !r.isParsed(resp, facts) {
+		return []rawjson.Field{field("raw", "true"), field("think", "false")}
 	}
 
-	if !n.isParsed(resp, facts) {
-		return n.write(out, resp.withModel()...)
+	// The response needs the model's parser, which raw mode bypasses; see parser.go. With a context,
+	// even an empty one, Ollama does not add the messages of the Modelfile again.
+	fields := []rawjson.Field{field("template", `"`+emptyTemplate+`"`), field("context", "[]")}
+	if resp.Text != "" || resp.onlyContext {
+		return append(fields, field("think", "false"))
 	}
 
-	// The response needs the model's parser, which raw mode bypasses; see parser.go. If it is still thinking, it also keeps its format,
-	// because Ollama starts the grammar where the thinking ends.
-	if resp.Text == "" {
-		out.Think = cmp.Or(n.think, &api.ThinkValue{Value: true})
-		out.Format = n.format
+	// A response that is still thinking keeps its format, because Ollama starts the grammar where the
+	// thinking ends.
+	if r.format {
+		fields = append(fields, rawjson.Field{Name: "format", Value: rawjson.Pieces{r.schema}})
 	}
-	return n.writeTemplated(out, resp)
+	return append(fields, field("think", "true"))
 }
 
 // checkImages returns an error unless the prompt shows the place of each of the request's images exactly once.
@@ -255,43 +268,4 @@ func (r Rendering) checkImages(images int) error {
 		}
 	}
 	return nil
-}
-
-// rawRequest returns a streaming request in raw mode, with the client's settings. Raw mode still applies the model's own options, such as
-// stop sequences. It would also parse thinking, so that is turned off.
-func (n *native) rawRequest(prompt string, images []api.ImageData) api.GenerateRequest {
-	out := api.GenerateRequest{
-		Prompt:  prompt,
-		Raw:     true,
-		Stream:  new(true),
-		Think:   &api.ThinkValue{Value: false},
-		Images:  images,
-		Options: map[string]any{},
-	}
-	maps.Copy(out.Options, n.options)
-
-	if n.chat != nil {
-		out.Model = n.chat.Model
-		out.KeepAlive = n.chat.KeepAlive
-		out.Truncate = n.chat.Truncate
-		out.Shift = n.chat.Shift
-		out.Logprobs = n.chat.Logprobs
-		out.TopLogprobs = n.chat.TopLogprobs
-	} else {
-		out.Model = n.generate.Model
-		out.KeepAlive = n.generate.KeepAlive
-		out.Truncate = n.generate.Truncate
-		out.Shift = n.generate.Shift
-		out.Logprobs = n.generate.Logprobs
-		out.TopLogprobs = n.generate.TopLogprobs
-	}
-	return out
-}
-
-// writeTemplated writes a request whose prompt goes through emptyTemplate.
-func (n *native) writeTemplated(out api.GenerateRequest, resp Response) (rawjson.Pieces, error) {
-	out.Raw = false
-	out.Template = emptyTemplate
-	// With a context, even an empty one, Ollama does not add the messages of the Modelfile again.
-	return n.write(out, resp.withModel(field("context", "[]"))...)
 }

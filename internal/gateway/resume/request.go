@@ -1,19 +1,11 @@
 package resume
 
 import (
-	"bytes"
-	"encoding/json"
-	"errors"
 	"fmt"
 	"slices"
 
-	"github.com/ollama/ollama/anthropic"
-	"github.com/ollama/ollama/api"
-	"github.com/ollama/ollama/openai"
-
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
-	ollamaapi "github.com/ollamamax/ollamamax/internal/dialect/native"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -21,47 +13,56 @@ import (
 type request struct {
 	dialect.Request
 	path       string
-	native     *native // nil unless the engine is an Ollama, and its types can read the request
-	tools      bool    // the model may call tools
-	format     bool    // the response follows a grammar
-	schema     []byte  // the JSON schema of that grammar; nil if it has none
-	choices    int     // how many responses the client wants at once
-	appendable bool    // PrefillBody can add text at the end of the prompt
+	tools      bool   // the model may call tools
+	format     bool   // the response follows a grammar
+	schema     []byte // the JSON schema of that grammar; nil if it has none
+	choices    int    // how many responses the client wants at once
+	appendable bool   // PrefillBody can add text at the end of the prompt
 }
 
-// parseRequest parses a request as the resuming engine would. For an Ollama it uses Ollama's own types, so that the request means the same.
+// parseRequest parses a request as the resuming engine would.
 func parseRequest(path string, body []byte, facts Facts) (*request, error) {
 	r, err := readFields(path, body, facts)
 	if err != nil {
 		return nil, err
 	}
-	r.readProperties(facts)
-	if !facts.isOllama() {
-		return r, nil
-	}
 
-	// An Ollama generates only one choice, and can continue only a list of messages.
-	r.choices = 1
-	r.format = r.format || isFormatSet(r.Get("format"))
-	if r.path == dialect.CompletionsRoute || r.path == dialect.GenerateRoute {
-		r.appendable = false
-	}
-
-	// A failed conversion is not an error, because the response can still be resumed by a method that needs none.
-	n, err := convert(r.path, r.Object, facts)
-	if errors.Is(err, errTooDetailed) {
-		r.appendable = false
-	}
-	if err == nil {
-		r.native = n
-		r.tools = len(n.tools) > 0
-		r.format = isFormatSet(n.format)
-		r.schema = n.format
-		if string(n.format) == `"json"` {
-			r.schema = []byte(anyObject)
-		}
+	if facts.isOllama() {
+		r.readOllamasProperties()
+	} else {
+		r.readProperties(facts)
 	}
 	return r, nil
+}
+
+// readOllamasProperties fills in the request's properties as an Ollama understands them. It
+// generates only one choice, and continues only a list of messages.
+func (r *request) readOllamasProperties() {
+	r.tools = !r.hasPrompt() && r.Get("tools").HasElements()
+	r.appendable = !r.hasPrompt() && r.canAppend(Facts{})
+
+	switch r.path {
+	case dialect.ChatRoute, dialect.GenerateRoute:
+		r.schema = r.Get("format")
+	case dialect.ChatCompletionsRoute:
+		r.schema = schemaIn(r.Get("response_format"))
+	case dialect.ResponsesRoute:
+		r.schema = schemaIn(r.Get("text").Get("format"))
+	}
+	if string(r.schema) == `"json"` {
+		r.schema = []byte(anyObject)
+	}
+	r.format = isFormatSet(r.schema)
+}
+
+// isOnAPI reports whether the request is on one of Ollama's own routes.
+func (r *request) isOnAPI() bool {
+	return r.path == dialect.ChatRoute || r.path == dialect.GenerateRoute
+}
+
+// hasPrompt reports whether the request's route takes one prompt, and not a list of messages.
+func (r *request) hasPrompt() bool {
+	return r.path == dialect.GenerateRoute || r.path == dialect.CompletionsRoute
 }
 
 // readFields reads a request on a route that generates text.
@@ -177,9 +178,9 @@ func endsWithAssistant(list rawjson.Value) bool {
 // limit returns how many tokens the response may have, or -1 if there is no limit. Ollama ignores a limit of 0.
 func (r *request) limit(facts Facts) int {
 	if facts.isOllama() {
-		limit, given := r.numPredict()
-		if !given {
-			limit = facts.NumPredict
+		limit := facts.NumPredict
+		if own := r.setting(r.ollamaLimitName()); isNumber(own) {
+			limit = readInt(own)
 		}
 		if limit <= 0 {
 			return -1
@@ -195,15 +196,6 @@ func (r *request) limit(facts Facts) int {
 	return -1
 }
 
-// numPredict returns the limit of tokens that an Ollama reads in the request.
-func (r *request) numPredict() (limit int, given bool) {
-	if r.native != nil {
-		return integer(r.native.options["num_predict"])
-	}
-	value := r.setting(r.ollamaLimitName())
-	return readInt(value), isNumber(value)
-}
-
 // ollamaLimitName returns the name of the setting by which an Ollama limits a response.
 func (r *request) ollamaLimitName() string {
 	switch r.path {
@@ -211,6 +203,10 @@ func (r *request) ollamaLimitName() string {
 		return "num_predict"
 	case dialect.ResponsesRoute:
 		return "max_output_tokens"
+	case dialect.ChatCompletionsRoute:
+		if readInt(r.Get("max_completion_tokens")) > 0 {
+			return "max_completion_tokens"
+		}
 	}
 	return "max_tokens"
 }
@@ -223,136 +219,25 @@ func (r *request) limitNames() []string {
 	return []string{"n_predict", "max_completion_tokens", "max_tokens"}
 }
 
-// integer reads a number as Ollama reads an option.
-func integer(v any) (int, bool) {
-	switch n := v.(type) {
-	case float64:
-		return int(n), true
-	case int:
-		return n, true
-	}
-	return 0, false
-}
-
-// native is a request as Ollama's own handlers get it: either chat or generate, followed by the fields that both have. Its long texts
-// are replaced by placeholders, and the outline keeps the originals.
-type native struct {
-	*outline
-	chat     *api.ChatRequest
-	generate *api.GenerateRequest
-
-	options map[string]any
-	tools   api.Tools
-	format  json.RawMessage
-	think   *api.ThinkValue
-}
-
-func nativeChat(r *api.ChatRequest, err error) (*native, error) {
-	if err != nil {
-		return nil, fmt.Errorf("convert request: %w", err)
-	}
-	return &native{chat: r, options: r.Options, tools: r.Tools, format: r.Format, think: r.Think}, nil
-}
-
-func nativeGenerate(r api.GenerateRequest, err error) (*native, error) {
-	if err != nil {
-		return nil, fmt.Errorf("convert request: %w", err)
-	}
-	return &native{generate: &r, options: r.Options, format: r.Format, think: r.Think}, nil
-}
-
-// convert turns a client's request into what Ollama's middleware would make of it.
-func convert(path string, body rawjson.Value, facts Facts) (*native, error) {
-	// "context" has a number for each token, and only its presence matters here.
-	if path == dialect.GenerateRoute && body.Get("context").HasElements() {
-		body = rawjson.With(body, field("context", "[0]")).Bytes()
-	}
-
-	o, short, err := newOutline(body)
-	if err != nil {
-		return nil, err
-	}
-	if ollamaapi.CheckCost(bytes.TrimSpace(short)) != nil {
-		return nil, errTooDetailed
-	}
-
-	n, err := decode(path, short, facts)
-	if err != nil {
-		return nil, err
-	}
-	n.outline = o
-	return n, nil
-}
-
-// decode reads a request with Ollama's types and converters.
-func decode(path string, body []byte, facts Facts) (*native, error) {
-	levels := ollamaapi.Model{Thinking: facts.Thinking}.Levels()
-	switch path {
-	case dialect.ChatRoute:
-		return decodeAs(body, func(r api.ChatRequest) (*native, error) { return nativeChat(&r, nil) })
-	case dialect.GenerateRoute:
-		return decodeAs(body, func(r api.GenerateRequest) (*native, error) { return nativeGenerate(r, nil) })
-	case dialect.ChatCompletionsRoute:
-		return decodeAs(body, func(r openai.ChatCompletionRequest) (*native, error) {
-			return nativeChat(openai.FromChatRequest(r, levels))
-		})
-	case dialect.CompletionsRoute:
-		return decodeAs(body, func(r openai.CompletionRequest) (*native, error) {
-			return nativeGenerate(openai.FromCompleteRequest(r))
-		})
-	case dialect.ResponsesRoute:
-		return decodeAs(body, func(r openai.ResponsesRequest) (*native, error) {
-			return nativeChat(openai.FromResponsesRequest(r, levels))
-		})
-	}
-
-	return decodeAs(body, func(r anthropic.MessagesRequest) (*native, error) {
-		chat, err := anthropic.FromMessagesRequest(r, levels)
-		// Only on this route does Ollama accept a request for thinking from a model that cannot think.
-		if err == nil && !facts.Thinks && chat.Think.Bool() {
-			chat.Think = nil
-		}
-		return nativeChat(chat, err)
-	})
-}
-
-// decodeAs unmarshals a body into a T, and passes that to toNative.
-func decodeAs[T any](body []byte, toNative func(T) (*native, error)) (*native, error) {
-	var r T
-	if err := json.Unmarshal(body, &r); err != nil {
-		return nil, fmt.Errorf("read request: %w", err)
-	}
-	return toNative(r)
-}
-
 // isFormatSet reports whether a format is set. Ollama ignores null and "".
 func isFormatSet(format []byte) bool {
 	return len(format) > 0 && string(format) != "null" && string(format) != `""`
 }
 
-// thinks reports whether a model that can think does so for this request.
-func (n *native) thinks() bool { return n.think == nil || n.think.Bool() }
+// isRaw reports whether the client's prompt goes to the model without a template.
+func (r *request) isRaw() bool { return r.path == dialect.GenerateRoute && r.Get("raw").IsTrue() }
 
 // chatLike reports whether Ollama makes the prompt from messages.
-func (n *native) chatLike() bool {
-	if n.chat != nil {
-		return true
-	}
-	return !n.generate.Raw && n.generate.Suffix == "" && n.generate.Template == ""
+func (r *request) chatLike() bool {
+	hasOwnTemplate := r.path == dialect.GenerateRoute && !r.Get("template").IsEmpty()
+	hasSuffix := r.hasPrompt() && !r.Get("suffix").IsEmpty()
+	return !r.isRaw() && !hasOwnTemplate && !hasSuffix
 }
 
 // hasContext reports whether the request goes on from the context of an earlier response of /api/generate.
-func (n *native) hasContext() bool { return n.generate != nil && len(n.generate.Context) > 0 }
-
-// images returns the request's images, in the order in which Ollama numbers them.
-func (n *native) images() []api.ImageData {
-	if n.generate != nil {
-		return n.generate.Images
-	}
-
-	var all []api.ImageData
-	for _, m := range n.chat.Messages {
-		all = append(all, m.Images...)
-	}
-	return all
+func (r *request) hasContext() bool {
+	return r.path == dialect.GenerateRoute && r.Get("context").HasElements()
 }
+
+// returnsContext reports whether the client gets the "context" field, which has the tokens of the prompt and the response.
+func (r *request) returnsContext() bool { return r.path == dialect.GenerateRoute && !r.isRaw() }

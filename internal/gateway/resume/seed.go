@@ -39,14 +39,8 @@ func NeedsSeed(path string, body []byte, facts Facts) bool {
 	return r.otherEngineMayReplay(facts)
 }
 
-// isSurelyPlainRequest reports whether a search of its bytes shows that a request has no tools, format, images or audio, and too few
-// JSON values to exceed the limit of Ollama's converters.
+// isSurelyPlainRequest reports whether a search of its bytes shows that a request has no tools, format, images or audio.
 func isSurelyPlainRequest(body []byte) bool {
-	const minBytesPerValue = 2
-	if len(body) >= minBytesPerValue*maxValues {
-		return false
-	}
-
 	inBody := func(key string) bool { return bytes.Contains(body, []byte(key)) }
 	return !slices.ContainsFunc([]string{`"tools"`, `format"`, `"image`, `"input_audio"`}, inBody)
 }
@@ -61,8 +55,8 @@ func (r *request) ollamaMayReplay(facts Facts) bool {
 	if facts.Parser != "" || (facts.Thinks && !r.forbidsThinking()) {
 		return true
 	}
-	hasMoreThanText := r.Get("tools").HasElements() || r.hasFormat() || r.hasImages()
-	return hasMoreThanText || !convertible(r.Object)
+	r.readOllamasProperties()
+	return r.tools || r.format || r.hasImages()
 }
 
 // otherEngineMayReplay is ollamaMayReplay for the other kinds of engines. The model of any chat may think there, and after thinking,
@@ -81,7 +75,7 @@ func (r *request) otherEngineMayReplay(facts Facts) bool {
 
 // setting returns an option of the sampler. On Ollama's own routes it is inside "options", and elsewhere at the top level.
 func (r *request) setting(name string) (value rawjson.Value) {
-	if r.path != dialect.ChatRoute && r.path != dialect.GenerateRoute {
+	if !r.isOnAPI() {
 		return r.Get(name)
 	}
 
@@ -104,7 +98,7 @@ func (r *request) setting(name string) (value rawjson.Value) {
 
 // forbidsThinking reports whether the request turns an Ollama's thinking off.
 func (r *request) forbidsThinking() bool {
-	if r.path == dialect.ChatRoute || r.path == dialect.GenerateRoute {
+	if r.isOnAPI() || (r.path == dialect.ResponsesRoute && !r.Get("think").IsNull()) {
 		return r.Get("think").IsFalse()
 	}
 	if r.path == dialect.MessagesRoute {
@@ -118,25 +112,12 @@ func (r *request) forbidsThinking() bool {
 	return r.path != dialect.CompletionsRoute && effort.Inside().Is("none")
 }
 
-// hasFormat reports whether an Ollama's response follows a grammar.
-func (r *request) hasFormat() bool {
-	kind := r.Get("response_format").Get("type")
-	return isFormatSet(r.Get("format")) || (kind.IsString() && !kind.Inside().Is("text"))
-}
-
 // hasImages reports whether the prompt has images or audio.
 func (r *request) hasImages() bool {
-	for message := range r.Get("messages").Elements {
-		if message.Get("images").HasElements() {
-			return true
-		}
-		for part := range message.Get("content").Elements {
-			if !part.Get("type").Inside().Is("text") {
-				return true
-			}
-		}
+	for range r.images {
+		return true
 	}
-	return r.Get("images").HasElements()
+	return false
 }
 
 // isZero reports whether a value is the number 0.

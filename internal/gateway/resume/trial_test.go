@@ -51,6 +51,7 @@ func TestAPrefillForAnOllamaHasWhatIsLeftOfTheLimit(t *testing.T) {
 		{"/api/chat", hello + `,"options":{"num_predict":9}`, "options.num_predict"},
 		{"/api/chat", hello, "options.num_predict"}, // the model's own
 		{"/v1/chat/completions", hello, "max_tokens"},
+		{"/v1/chat/completions", hello + `,"max_completion_tokens":9`, "max_completion_tokens"},
 		{"/v1/messages", hello + `,"max_tokens":9`, "max_tokens"},
 		{"/v1/responses", `"input":[{"type":"only a newer Ollama knows it"}],"max_output_tokens":9`, "max_output_tokens"},
 	} {
@@ -60,7 +61,7 @@ func TestAPrefillForAnOllamaHasWhatIsLeftOfTheLimit(t *testing.T) {
 		}
 		method, why := Decide(a, facts)
 		body, err := PrefillBody(a, facts)
-		if method != Prefill || err != nil || gjson.GetBytes(body, tc.at).Int() != 7 {
+		if method != Prefill || err != nil || gjson.GetBytes(body.Bytes(), tc.at).Int() != 7 {
 			t.Errorf("%s by %s (%s): %s, %v", tc.path, method, why, body, err)
 		}
 	}
