@@ -11,12 +11,11 @@ type State string
 
 // The states of a request.
 const (
-	Absent    State = "absent"    // it has not arrived, or has ended
-	Queued    State = "queued"    // it is behind the pending load
-	Waiting   State = "waiting"   // it is the pending load, and waits for a runner to unload
-	Abandoned State = "abandoned" // no request reaches this state
-	Loading   State = "loading"   // its model loads until FinishLoad, FailLoad or End
-	Running   State = "running"   // it holds its runner until End
+	Absent  State = "absent"  // it has not arrived, or has ended
+	Queued  State = "queued"  // it is behind the pending load
+	Waiting State = "waiting" // it is the pending load, and waits for a runner to unload
+	Loading State = "loading" // its model loads until FinishLoad or End
+	Running State = "running" // it holds its runner until End
 )
 
 // State returns the state of a request.
@@ -36,28 +35,12 @@ func (s *Scheduler) State(id int) State {
 	}
 }
 
-// Pending returns the pending load, which is waiting or loading.
-func (s *Scheduler) Pending() (Request, bool) {
-	if len(s.queue) == 0 {
+// loading returns the request whose model is being loaded.
+func (s *Scheduler) loading() (Request, bool) {
+	if s.awaited != "" || len(s.queue) == 0 {
 		return Request{}, false
 	}
 	return s.queue[0], true
-}
-
-// Loading returns the request whose model is being loaded.
-func (s *Scheduler) Loading() (Request, bool) {
-	if s.awaited != "" {
-		return Request{}, false
-	}
-	return s.Pending()
-}
-
-// WaitsFor returns the model whose runner the pending load waits for, or "". For a reload, that is the load's own model.
-func (s *Scheduler) WaitsFor() string { return s.awaited }
-
-// Deadlocked reports whether the pending load waits for a runner that has lost its mark.
-func (s *Scheduler) Deadlocked() bool {
-	return s.awaited != "" && !s.runner(s.awaited).IsMarked
 }
 
 // NextExpiry returns when the next idle runner expires. For a pinned one, that is centuries away.
@@ -80,7 +63,7 @@ func (s *Scheduler) List() []Runner {
 	return list
 }
 
-// String describes the state, with times relative to now. Schedulers with the same Config and String behave alike.
+// String describes the state, with times relative to now.
 func (s *Scheduler) String() string {
 	var b []byte
 	for _, r := range s.runners {

@@ -1,5 +1,5 @@
-// Package sched models how the scheduler of Ollama 0.41 loads and unloads models. It has no lock, clock or goroutine, so a
-// test can try every order of events. These are its rules:
+// Package sched models how the scheduler of Ollama 0.41 loads and unloads models. It has no lock, clock or goroutine.
+// These are its rules:
 //
 //   - A request that matches a loaded runner uses it at once, ahead of all waiting requests. Its keep_alive, if it has one, replaces
 //     the runner's.
@@ -73,15 +73,6 @@ func New(cfg Config, now time.Time) *Scheduler {
 	return &Scheduler{cfg: cfg, now: now}
 }
 
-// Clone returns an independent copy.
-func (s *Scheduler) Clone() *Scheduler {
-	c := *s
-	c.runners = slices.Clone(s.runners)
-	c.running = slices.Clone(s.running)
-	c.queue = slices.Clone(s.queue)
-	return &c
-}
-
 // Arrive submits a request.
 func (s *Scheduler) Arrive(req Request) {
 	if s.useRunner(req) {
@@ -96,7 +87,7 @@ func (s *Scheduler) Arrive(req Request) {
 
 // FinishLoad completes the load in progress, if there is one. Its request is then running.
 func (s *Scheduler) FinishLoad() {
-	req, ok := s.Loading()
+	req, ok := s.loading()
 	if !ok {
 		return
 	}
@@ -109,13 +100,6 @@ func (s *Scheduler) FinishLoad() {
 	s.runners = append(s.runners, r)
 	slices.SortFunc(s.runners, func(a, b Runner) int { return cmp.Compare(a.Model, b.Model) })
 	s.schedule()
-}
-
-// FailLoad ends the load in progress and its request, if there is one. What it has evicted stays unloaded.
-func (s *Scheduler) FailLoad() {
-	if req, ok := s.Loading(); ok {
-		s.End(req.ID)
-	}
 }
 
 // End reports that a request has completed or was cancelled, which Ollama's scheduler cannot tell apart.

@@ -34,7 +34,7 @@ func TestOnlyARequestForALoadedRunnerPassesThePendingLoad(t *testing.T) {
 	s.FinishLoad()
 	check(t, s, "[a/0/ keep=1s][b/0/ keep=1s](1 running a)(2 running b)(5 running a)(3 loading c/0/)(4 queued b/0/)")
 
-	s.FailLoad()
+	s.End(3)
 	check(t, s, "[a/0/ keep=1s][b/0/ keep=1s](1 running a)(2 running b)(4 running b)(5 running a)")
 }
 
