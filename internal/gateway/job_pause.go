@@ -196,20 +196,25 @@ func (r *resumer) canContinue(lease *cluster.Lease) bool {
 		return false
 	}
 
+	// If Raw works, the engine need not be asked whether a better method does.
+	withoutPrefill := before
+	withoutPrefill.Refused |= resume.Prefill.Set()
+	if method, _ := resume.Decide(withoutPrefill, facts); method == resume.Raw && r.req.ImageBytes == 0 {
+		return true
+	}
+
 	// The resume methods are tried from best to worst. Raw and Probe append the text to the rendered prompt, and Prefill sends it as an
 	// assistant message. No other method continues the text.
 	for {
 		method, _ := resume.Decide(before, facts)
-		switch {
-		case method == resume.Raw && r.req.ImageBytes == 0:
-			return true
-		case method == resume.Raw || method == resume.Probe:
+		switch method {
+		case resume.Raw, resume.Probe:
 			var prompt rawPrompt
 			prompt, err = r.rawPrompt(ctx, lease, method, before, facts)
 			if err == nil {
 				_, err = prompt.check(before)
 			}
-		case method == resume.Prefill:
+		case resume.Prefill:
 			_, err = r.tryTemplate(ctx, lease, before, facts)
 		default:
 			return false

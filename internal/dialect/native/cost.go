@@ -18,8 +18,8 @@ const (
 // ErrTooCostly refuses a body whose conversion could take long, or much memory.
 var ErrTooCostly = errors.New("the request is too intricate to convert")
 
-// CheckCost returns ErrTooCostly unless Ollama's converters can safely read a valid body.
-func CheckCost(body rawjson.Value) error {
+// checkCost returns ErrTooCostly unless Ollama's converters can safely read a valid body.
+func checkCost(body rawjson.Value) error {
 	var c cost
 	c.add(body, 0, false)
 	if c.refused || c.joined > maxJoined {
@@ -78,4 +78,8 @@ func (c *cost) addMembers(object rawjson.Value, depth int, inNamespace bool) (te
 		}
 	}
 	return text
+}
+
+func isImageKey(key rawjson.Escaped) bool {
+	return key.Is("url") || key.Is("image_url") || key.Is("data")
 }

@@ -2,16 +2,13 @@ package native
 
 import (
 	"errors"
-	"io"
-	"net/http"
 	"strings"
 	"testing"
-	"testing/iotest"
 
 	"github.com/ollamamax/ollamamax/internal/dialect"
 )
 
-// e2e/context_test.go compares the conversions with those of a real Ollama.
+// e2e/conformance compares the conversions with those of a real Ollama.
 
 func TestABodyThatWouldCostFarMoreThanItsSizeIsRefused(t *testing.T) {
 	list := func(element string, n int) string { return "[" + strings.Repeat(element+",", n-1) + element + "]" }
@@ -35,23 +32,6 @@ func TestABodyThatWouldCostFarMoreThanItsSizeIsRefused(t *testing.T) {
 		if _, err := Convert(dialect.ResponsesRoute, []byte(`{"model":"m",`+tc.fields+`}`), Model{}); !errors.Is(err, tc.want) {
 			t.Errorf("%s: %v, want %v", name, err, tc.want)
 		}
-	}
-}
-
-func TestAStreamThatBreaksOffDoesNotLookComplete(t *testing.T) {
-	call, err := Convert(dialect.ChatCompletionsRoute, []byte(`{"model":"m","stream":true,"messages":[{"role":"user","content":"a"}]}`), Model{})
-	if err != nil {
-		t.Fatal(err)
-	}
-	const sent = `{"message":{"role":"assistant","content":"one"}}` + "\n" + `{"message":{"content":"two"},"done":true}`
-	body := io.MultiReader(strings.NewReader(sent), iotest.ErrReader(io.ErrUnexpectedEOF))
-	resp := &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, Body: io.NopCloser(body)}
-	if err := call.TranslateResponse(resp); err != nil {
-		t.Fatal(err)
-	}
-	got, err := io.ReadAll(resp.Body)
-	if !errors.Is(err, io.ErrUnexpectedEOF) || strings.Count(string(got), "data: ") != 1 || !strings.Contains(string(got), `"one"`) {
-		t.Errorf("%s, %v", got, err)
 	}
 }
 

@@ -1,14 +1,15 @@
-// Package native converts a request on one of Ollama's /v1 routes into a request of Ollama's native API, just as Ollama does
-// internally, and converts the response back. This is needed because only the native API can ask for a context window.
+// Package native converts a request on one of Ollama's /v1 routes into a request of Ollama's native
+// API, which alone can count every prompt and render it.
 //
-// The conversions are those of Ollama's Go packages, so the model gets the same prompt and the client the same response. Package
-// dialect, in contrast, translates for engines that lack a route.
+// The conversions are those of Ollama's Go packages, and so a copy of one version. A converted
+// request therefore never gets the client's response: it is only rendered or counted, and
+// e2e/conformance compares its prompt with that of the newest Ollama. Package dialect, in contrast,
+// translates for engines that lack a route.
 //
 // Start reading at Convert.
 package native
 
 import (
-	"bytes"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -28,8 +29,8 @@ type Model struct {
 	Thinking string
 }
 
-// Levels returns the model's own thinking levels, or nil if it has the usual ones.
-func (m Model) Levels() *model.Thinking {
+// levels returns the model's own thinking levels, or nil if it has the usual ones.
+func (m Model) levels() *model.Thinking {
 	var levels *model.Thinking
 	if json.Unmarshal([]byte(m.Thinking), &levels) != nil {
 		return nil
@@ -40,11 +41,7 @@ func (m Model) Levels() *model.Thinking {
 // Call is a request of Ollama's own API.
 type Call struct {
 	Route string
-	Body  []byte // with stand-ins for its images; see WithImages
-
-	images  images
-	streams bool
-	reply   reply
+	Body  []byte
 }
 
 var (
@@ -52,61 +49,26 @@ var (
 	errCompaction = errors.New("only the engine can compact a conversation")
 )
 
-// Convert converts the body of a request on a /v1 route that generates text. After an error, send the request unchanged: the engine
-// has its own error messages, and may support more than this package does.
+// Convert converts the body of a request on a /v1 route that generates text. It copies the body's
+// texts and images several times. The engine may accept a request that Convert refuses.
 func Convert(route string, body []byte, m Model) (*Call, error) {
 	object, _, err := rawjson.First(body)
 	if err != nil {
 		return nil, err
 	}
-	if err := CheckCost(object); err != nil {
+	if err := checkCost(object); err != nil {
 		return nil, err
 	}
 
-	var extracted images
-	call, err := convert(route, extracted.extract(object), m)
-	if err != nil {
-		return nil, err
-	}
-	call.images = extracted
-	return call, nil
-}
-
-// ConvertSummary converts the prompt with which Ollama summarizes a conversation in order to compact it. The result serves only to
-// count that prompt's tokens.
-func ConvertSummary(route string, body []byte, m Model) (*Call, error) {
-	if err := CheckCost(bytes.TrimSpace(body)); err != nil {
-		return nil, err
-	}
-
-	// A request on /v1/responses compacts only if its body triggers that. On the route for compaction, every request does.
-	plan, triggered, err := openai.PrepareTriggeredCompaction(body)
-	if route != dialect.ResponsesRoute {
-		plan, err = openai.PrepareStandaloneCompaction(body)
-	} else if !triggered {
-		return Convert(route, body, m)
-	}
-	if err != nil {
-		return nil, err
-	}
-
-	body, err = plan.SummaryRequest("")
-	if err != nil {
-		return nil, err
-	}
-	return Convert(dialect.ResponsesRoute, body, m)
-}
-
-func convert(route string, body []byte, m Model) (*Call, error) {
 	switch route {
 	case dialect.ChatCompletionsRoute:
-		return chatCompletion(body, m)
+		return chatCompletion(object, m)
 	case dialect.CompletionsRoute:
-		return completion(body)
+		return completion(object)
 	case dialect.MessagesRoute:
-		return message(body, m)
+		return message(object, m)
 	case dialect.ResponsesRoute:
-		return response(body, m)
+		return response(object, m)
 	}
 	return nil, fmt.Errorf("%s has no counterpart in Ollama's API", route)
 }
@@ -120,11 +82,11 @@ func chatCompletion(body []byte, m Model) (*Call, error) {
 		return nil, errIncomplete
 	}
 
-	chat, err := openai.FromChatRequest(r, m.Levels())
+	chat, err := openai.FromChatRequest(r, m.levels())
 	if err != nil {
 		return nil, err
 	}
-	return newCall(dialect.ChatRoute, chat, r.Stream, newChatReply(r.StreamOptions))
+	return newCall(dialect.ChatRoute, chat)
 }
 
 func completion(body []byte) (*Call, error) {
@@ -137,7 +99,7 @@ func completion(body []byte) (*Call, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newCall(dialect.GenerateRoute, generate, r.Stream, newCompletionReply(r.StreamOptions))
+	return newCall(dialect.GenerateRoute, generate)
 }
 
 func message(body []byte, m Model) (*Call, error) {
@@ -149,7 +111,7 @@ func message(body []byte, m Model) (*Call, error) {
 		return nil, errIncomplete
 	}
 
-	chat, err := anthropic.FromMessagesRequest(r, m.Levels())
+	chat, err := anthropic.FromMessagesRequest(r, m.levels())
 	if err != nil {
 		return nil, err
 	}
@@ -158,7 +120,7 @@ func message(body []byte, m Model) (*Call, error) {
 	if !m.Thinks && chat.Think.Bool() {
 		chat.Think = nil
 	}
-	return newCall(dialect.ChatRoute, chat, r.Stream, newMessageReply(r))
+	return newCall(dialect.ChatRoute, chat)
 }
 
 func response(body []byte, m Model) (*Call, error) {
@@ -174,20 +136,17 @@ func response(body []byte, m Model) (*Call, error) {
 	if err := json.Unmarshal(body, &r); err != nil {
 		return nil, err
 	}
-	chat, err := openai.FromResponsesRequest(r, m.Levels())
+	chat, err := openai.FromResponsesRequest(r, m.levels())
 	if err != nil {
 		return nil, err
 	}
-
-	streams := r.Stream != nil && *r.Stream
-	chat.Stream = &streams
-	return newCall(dialect.ChatRoute, chat, streams, newResponseReply(r))
+	return newCall(dialect.ChatRoute, chat)
 }
 
-func newCall(route string, request any, streams bool, r reply) (*Call, error) {
+func newCall(route string, request any) (*Call, error) {
 	body, err := json.Marshal(request)
 	if err != nil {
 		return nil, err
 	}
-	return &Call{Route: route, Body: body, streams: streams, reply: r}, nil
+	return &Call{Route: route, Body: body}, nil
 }

@@ -29,8 +29,8 @@ func FuzzAnOutlineIsConvertedAsTheWholeRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, body string) {
 		for _, path := range []string{dialect.MessagesRoute, dialect.ResponsesRoute} {
 			whole, err := native.Convert(path, []byte(body), native.Model{})
-			if err != nil || len(body) > 4<<10 {
-				continue // the first engine would have refused the request, or Convert takes its images out
+			if err != nil {
+				continue // the first engine would have refused the request
 			}
 			s, err := sourceOf(Response{Path: path, Body: []byte(body)}, plain)
 			if err != nil {
