@@ -35,7 +35,10 @@ func TestScreenshots(t *testing.T) {
 	engines := map[string]*program{}
 	machine := func(name string, hardware []string, tokenGap string, models ...string) *member {
 		addr, config := freeAddr(t), filepath.Join(t.TempDir(), "config.yaml")
-		args := []string{"-listen", addr, "-slots", "3", "-token-gap", tokenGap, "-first-token", "300ms"}
+		args := []string{"-listen", addr, "-slots", "3", "-token-gap", tokenGap, "-first-token", "300ms", "-truncates"}
+		if name == "studio" {
+			args = append(args, "-context", "32768")
+		}
 		for _, model := range models {
 			args = append(args, "-model", fmt.Sprintf("%s,size=%d", model, gigabytes[model]*1e9))
 		}
@@ -62,7 +65,7 @@ func TestScreenshots(t *testing.T) {
 	} {
 		keys[user] = c[0].newKeyFor(t, user, flags...)
 	}
-	earnGains(t, c[0], engines)
+	earnGains(t, c[1], engines)
 
 	// The link expires soon, so it is made last.
 	link, code := run(t, "ui", "--api", c[0].url)
@@ -85,15 +88,14 @@ func TestScreenshots(t *testing.T) {
 	}
 }
 
-// earnGains has the cluster keep long prompts whole, and resume a response whose engine crashes. The Overview counts both.
+// earnGains has the cluster move a long prompt from the small window of entry to a larger one, and resume a response whose engine
+// crashes. The Overview counts both.
 func earnGains(t *testing.T, entry *member, engines map[string]*program) {
 	t.Helper()
-	for words := 500; words <= 9000; words += 500 {
-		prompt := strings.Repeat("word ", words)
-		request := map[string]any{"model": "qwen3:14b", "max_tokens": 20, "messages": []map[string]string{{"role": "user", "content": prompt}}}
-		if code, text := ask(t, "POST", entry.url+"/v1/chat/completions", asJSON(t, request)); code != http.StatusOK {
-			t.Fatal(code, text)
-		}
+	messages := []map[string]string{{"role": "user", "content": strings.Repeat("word ", 9000)}}
+	request := map[string]any{"model": "qwen3:8b", "max_tokens": 20, "messages": messages}
+	if code, text := ask(t, "POST", entry.url+"/v1/chat/completions", asJSON(t, request)); code != http.StatusOK {
+		t.Fatal(code, text)
 	}
 
 	body := strings.NewReader(`{"model":"gemma3:4b","prompt":"Hello","options":{"num_predict":200}}`)
@@ -116,8 +118,8 @@ func earnGains(t *testing.T, entry *member, engines map[string]*program) {
 	}
 	start(t, nil, crashed.Path, crashed.Args[1:]...)
 
-	if usage := usageAtATerminal(t, entry); strings.Contains(usage, "context window: 0") || strings.Contains(usage, "a failure: 0") {
-		t.Fatalf("got %s, want long prompts and a failover", usage)
+	if usage := usageAtATerminal(t, entry); strings.Contains(usage, "from truncation: 0") || strings.Contains(usage, "a failure: 0") {
+		t.Fatalf("got %s, want a long prompt and a failover", usage)
 	}
 }
 
