@@ -37,7 +37,7 @@ type machine struct {
 	engine    *engine.Engine
 	scheduler *schedule.Scheduler
 	gateway   *gateway.Gateway
-	windows   *local.Engines
+	engines   *local.Engines
 	day       *day
 	all       []*machine
 	api, mesh *memoryListener // where clients and the other nodes connect
@@ -75,7 +75,7 @@ func openCluster(t *testing.T, d *day, engines []*memoryListener) ([]*machine, f
 		running.Go(func() { m.keepView(ctx) })
 		running.Go(func() { m.health.Run(ctx) })
 		running.Go(func() { m.gateway.Run(ctx) })
-		running.Go(func() { m.windows.Run(ctx) })
+		running.Go(func() { m.engines.Run(ctx) })
 		running.Go(func() { m.signals.Run(ctx) })
 		clients, peers := http.NewServeMux(), http.NewServeMux()
 		m.gateway.Register(clients)
@@ -113,13 +113,13 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	m.windows = local.New(local.Deps{
+	m.engines = local.New(local.Deps{
 		Log: log, View: m.view.Load, Engines: m.engine, Own: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
 		HasOtherClients: func(context.Context) bool { return true },
 		MayBeLoading:    func(context.Context) bool { return true },
 	})
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
-		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.windows, Peers: m.peers,
+		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.engines, Peers: m.peers,
 		Scheduler: m.scheduler, Waiting: m.scheduler.Waiting, Refresh: m.refresh, Stopping: func() bool { return false },
 	})
 	if err != nil {
@@ -224,7 +224,7 @@ func (m *machine) rebuild() {
 		if condition == cluster.Late {
 			nodes[len(nodes)-1].Condition, nodes[len(nodes)-1].IsLate = cluster.Alive, true
 		}
-		other.windows.Describe(nodes[len(nodes)-1])
+		other.engines.Describe(nodes[len(nodes)-1])
 	}
 	m.view.Store(cluster.NewView(m.id, time.Now(), nodes))
 }

@@ -16,7 +16,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
-// contextCluster has machines whose engines differ in their contexts, and truncate or refuse long prompts. No context grows.
+// contextCluster has machines whose engines differ in their contexts, and truncate or refuse long prompts.
 type contextCluster struct {
 	t        *testing.T
 	machines []*machine
@@ -35,7 +35,7 @@ func withContexts(t *testing.T, cfg enginetest.Config, contexts []int, play func
 			c.engines, listeners = append(c.engines, e), append(listeners, l)
 		}
 		var stop func()
-		c.machines, stop = openCluster(t, &day{begins: time.Now(), maxContext: 1}, listeners)
+		c.machines, stop = openCluster(t, &day{begins: time.Now()}, listeners)
 		defer stop()
 		time.Sleep(2 * time.Second)
 		play(c)

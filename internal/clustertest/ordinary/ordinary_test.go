@@ -26,8 +26,6 @@ import (
 
 // day is a situation. With the zero values, the model m is loaded and has answered before.
 type day struct {
-	maxContext int // the setting context.max; 0 means dayContext
-
 	promise  string
 	requests []request
 

@@ -35,7 +35,6 @@ type member struct {
 	die       context.CancelCauseFunc
 	forgotten time.Time // what it has booked until then may be lost
 	out       bool      // it has not joined yet, or was removed
-	games     []game
 }
 
 var errEntryDied = errors.New("the entry node died")

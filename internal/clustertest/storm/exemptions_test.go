@@ -41,8 +41,6 @@ var (
 
 // These excuse what happens although there is no fault.
 var (
-	resentAfterFailedLoad = exemption.New("resent-after-failed-load",
-		"A context window that is too large fails to load, so the request is sent again.")
 	resentAfterMaxWait = exemption.New("resent-after-max-wait",
 		"A request without a token within the fallback provider's max_wait is hedged.")
 	resentBehindOtherModels = exemption.New("resent-behind-other-models",
@@ -52,12 +50,12 @@ var (
 	retryAfterFullQueue = exemption.New("retry-after-full-queue",
 		"Several models together can overfill a short queue, so the engine refuses a request.")
 	truncationListedAsFault = exemption.New("truncation-listed-as-fault",
-		"A truncated prompt is listed among the faults.")
+		"A prompt that was truncated or refused for its length is listed among the faults.")
 	refusedDuringRemoval = exemption.New("refused-during-removal",
 		"A change is refused while a node that it needs is still removing its replica.")
 )
 
-// These excuse too many loads, and usage that differs from what the clients got.
+// These excuse usage that differs from what the clients got.
 var (
 	usageLostWithNode = exemption.New("usage-lost-with-node",
 		"A node that crashes or is removed may lose the usage that it has booked.")

@@ -21,9 +21,9 @@ var mechanisms = []string{
 	"resumed by: raw", "resumed by: probe", "resumed by: prefill", "resumed by: replay",
 	"stream: broke between two tool calls", "stream: whole after a break between two tool calls",
 	"batch: split over engines", "batch: repeated a text",
-	"response: to a whole long prompt", "response: to a truncated prompt", "request: named a manifest", "request: KV cache restored",
+	"response: to a whole long prompt", "response: to a truncated prompt", "response: refused as too long", "request: KV cache restored",
 	"long stream: had to survive", "long stream: changed its engine",
-	"window: grew", "memory: load", "memory: unload", "memory: VRAM changed",
+	"window: rescued", "request: moved after a refusal", "memory: load", "memory: unload", "memory: VRAM changed",
 }
 
 func (s *storm) count(what string) {
@@ -79,8 +79,8 @@ func (s *storm) countMechanisms(x *exchange) {
 		if v.engine == providerIndex {
 			happened["request: fell back"] = true
 		}
-		if strings.Contains(v.body, `"sha256-`) {
-			happened["request: named a manifest"] = true
+		if first.status == http.StatusBadRequest && v.responds() && v.engine != first.engine {
+			happened["request: moved after a refusal"] = true
 		}
 		if v == first && v.path != x.route && !s.plan.gpus {
 			happened["request: translated"] = true
@@ -156,7 +156,7 @@ func (s *storm) checkNothingActed() {
 		if err := s.operate(m.index, http.MethodGet, "/api/v1/faults", nil, &faults); err != nil {
 			s.t.Errorf("get the faults of %s: %v", m.name, err)
 		}
-		if s.reached["response: to a truncated prompt"] > 0 {
+		if s.reached["response: to a truncated prompt"]+s.reached["response: refused as too long"] > 0 {
 			faults.Faults = slices.DeleteFunc(faults.Faults, func(f cluster.Incident) bool {
 				return truncationListedAsFault.Applies(f.ID == "prompt_cut")
 			})

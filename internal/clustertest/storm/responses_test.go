@@ -47,6 +47,17 @@ func (s *storm) judge(x *exchange) error {
 	if err != nil {
 		return fmt.Errorf("the response is malformed: %w", err)
 	}
+	isRefused := x.isRefusedForLength(got)
+	if isRefused || x.cutTo > 0 {
+		if err := s.judgeLength(x); err != nil {
+			return err
+		}
+	}
+	if isRefused {
+		s.reached["response: refused as too long"]++
+		return nil
+	}
+
 	want := s.undisturbed(x, got)
 	if x.turns > 3 && x.cutTo > 0 {
 		s.reached["response: to a truncated prompt"]++
@@ -220,7 +231,7 @@ func (s *storm) askAlone(kind enginetest.Kind, r request) response {
 		s.references[ref] = enginetest.New(cfg)
 	}
 
-	r.stream = r.route == responsesRoute && r.calls > 0 // Ollama's body lacks the text before a call
+	r.stream = false
 	w := askDirectly(s.references[ref], http.MethodPost, r.route, r.body())
 	want, err := received{status: w.Code, body: w.Body.String()}.read(r)
 	if err != nil || !want.succeeded() {
@@ -248,10 +259,6 @@ func (r response) equals(other response) bool {
 
 // compare requires that a complete response is the undisturbed one.
 func (s *storm) compare(x *exchange, got, want response) error {
-	lacksTextByDesign := x.route == responsesRoute && !x.stream && x.calls > 0
-	if lacksTextByDesign && got.text == "" {
-		want.text = ""
-	}
 	switch {
 	case x.err != nil && !errors.Is(x.err, errHungUp) && !s.entryWentAway(x):
 		return errors.New("the connection broke after the last record")
@@ -309,17 +316,15 @@ func (s *storm) judgeVisits(x *exchange) error {
 		}
 	}
 	isRepeated := x.texts == 0 && len(attempts) > 1
-	if len(s.plan.rounds) == 0 && isRepeated && !s.excuseAttempts(x, attempts) {
+	if len(s.plan.rounds) == 0 && isRepeated && !s.excuseAttempts(x) {
 		return errors.New("the request was sent twice, although nothing was wrong")
 	}
 	return nil
 }
 
 // excuseAttempts tells whether an exemption applies to a request that was sent several times without a fault.
-func (s *storm) excuseAttempts(x *exchange, attempts []*visit) bool {
-	loaded := slices.DeleteFunc(attempts, func(v *visit) bool { return s.plan.gpus && v.status == http.StatusInternalServerError })
-	return resentAfterFailedLoad.Applies(len(loaded) <= 1) ||
-		resentAfterPause.Applies(s.wasPaused(x)) ||
+func (s *storm) excuseAttempts(x *exchange) bool {
+	return resentAfterPause.Applies(s.wasPaused(x)) ||
 		resentAfterMaxWait.Applies(s.mayOverflow(x)) ||
 		resentBehindOtherModels.Applies(s.waitedForOtherModels(x))
 }

@@ -4,7 +4,8 @@
 //   - Where the manual promises failover, it succeeds (promise_test.go). Without faults nothing fails, is hedged or is repaired.
 //   - Every lease and every goroutine is returned (leaks_test.go), and usage is booked once (usage_test.go).
 //   - No acknowledged change and no user's model is lost (state_test.go).
-//   - No prompt is truncated silently, loads are few, and no render or preload shrinks a context window (windows_test.go).
+//   - No prompt is truncated silently, and none is truncated or refused that a node holds. Loads are few, and no count or preload
+//     shrinks a context window (windows_test.go).
 //   - The cluster converges after each round of faults (cluster_test.go).
 //
 // The exceptions to these rules are in exemptions_test.go.

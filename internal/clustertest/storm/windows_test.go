@@ -13,6 +13,7 @@ import (
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/api"
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
@@ -21,22 +22,21 @@ import (
 // from its whole prompt, so checkResponses notices a truncation that is not reported.
 
 type gpuPlan struct {
-	vram        int64 // GiB; 0 without a GPU
-	maxWindow   int   // context.max
-	spills      bool  // otherwise little RAM is left, and a window that is too large fails to load
+	vram        int64  // GiB; 0 without a GPU
+	window      int    // the owner's OLLAMA_CONTEXT_LENGTH; 0 leaves the window to Ollama
+	version     string // of its Ollama; "" means the newest
 	preloads    bool
 	savesCaches bool
 }
+
+// fitsWindows tells whether each load takes the largest window that fits.
+func (g gpuPlan) fitsWindows() bool { return g.vram > 0 && g.window == 0 && g.version == "" }
 
 // drawGPUs gives all nodes an Ollama with a GPU, and some clients a conversation that grows.
 func (p *plan) drawGPUs(random *rand.Rand) {
 	p.gpus = true
 	for i := range p.nodes {
-		n := &p.nodes[i]
-		n.kind, n.prefill, n.queue = enginetest.KindOllama, oneOf(random, 3000.0, 6000), 512
-		n.gpu = gpuPlan{
-			vram: oneOf[int64](random, 6, 8, 12), spills: chance(random, 70), preloads: chance(random, 40), savesCaches: chance(random, 70),
-		}
+		p.nodes[i].drawGPU(random)
 	}
 	for i := range 2 {
 		p.clients[1+i].growth = oneOf(random, 1, 2, 4)
@@ -45,25 +45,44 @@ func (p *plan) drawGPUs(random *rand.Rand) {
 	for i := range p.rounds {
 		p.rounds[i].pause *= 8
 	}
+}
 
-	// In some clusters, a conversation that has begun on the first node can only be resumed in a smaller window.
-	ofOthers := oneOf(random, 24576, 14336)
-	for i := range p.nodes {
-		p.nodes[i].gpu.maxWindow = ofOthers
+// drawGPU leaves most Ollamas their default settings. Some owners have set the window or the slots, or have not updated.
+func (n *nodePlan) drawGPU(random *rand.Rand) {
+	n.kind, n.prefill, n.queue = enginetest.KindOllama, oneOf(random, 3000.0, 6000), 512
+	n.gpu = gpuPlan{
+		vram:        oneOf[int64](random, 6, 8, 10, 12),
+		preloads:    chance(random, 40),
+		savesCaches: chance(random, 70),
 	}
-	p.nodes[0].gpu.maxWindow = 24576
+
+	if chance(random, 75) {
+		n.slots = 0
+	}
+	switch draw := random.IntN(100); {
+	case draw < 20:
+		n.gpu.window = oneOf(random, 14336, 24576)
+	case draw < 35:
+		n.gpu.version, n.gpu.window = enginetest.PreviousVersion, oneOf(random, 0, 14336)
+	}
+}
+
+// memoryNeeds has the bytes of each model's weights, and of its KV cache for a token. The thinking model is small, but its largest
+// window takes much VRAM, so it leaves the plain one a window that a rescue can enlarge.
+var memoryNeeds = map[string]struct{ weights, perToken int64 }{
+	plainModel:     {2 << 30, 128 << 10},
+	thinkingModel:  {1 << 30, 32 << 10},
+	embeddingModel: {200 << 20, 1 << 10},
 }
 
 func (s *storm) setUpGPU(m *member, setup *clustertest.Setup) {
 	clustertest.GPU(m.gpu.vram)(setup)
-	if !m.gpu.spills {
-		setup.Engine.GPU.RAM = 1 << 30
-	}
-	for i, model := range setup.Engine.Models {
-		setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = weightBytes, bytesPerToken/int64(m.slots)
-		if model.Embedding {
-			setup.Engine.Models[i].Size, setup.Engine.Models[i].PerToken = embeddingBytes, 1<<10
-		}
+	setup.Engine.Context, setup.Engine.Version = m.gpu.window, m.gpu.version
+	for i := range setup.Engine.Models {
+		model := &setup.Engine.Models[i]
+		needs := memoryNeeds[model.Name]
+		// Each slot that the owner has set has a KV cache of its own.
+		model.Size, model.PerToken = needs.weights, needs.perToken/int64(max(m.slots, 1))
 	}
 	if m.gpu.preloads {
 		setup.Config.Models.Preload = []string{plainModel}
@@ -118,10 +137,10 @@ func (s *storm) disturbMemory() {
 			continue
 		}
 		if chance(random, 35) {
-			taken := oneOf(random, 0, entry.gpu.vram-4) // the default window still loads
+			taken := oneOf(random, 0, entry.gpu.vram-4) // the least window still fits
 			s.cluster.Logf("a game takes %d GiB on %s", taken, entry.name)
 			s.count("memory: VRAM changed")
-			s.startGame(entry, taken<<30)
+			entry.Engine.TakeVRAM(taken << 30)
 			continue
 		}
 		keepAlive, began := oneOf(random, 0, 0, 300, 300, -1), time.Now()
@@ -138,9 +157,9 @@ func (s *storm) disturbMemory() {
 	}
 }
 
-// maxLoads is what one prompt may cause in one engine, however often it is refused and sent again: the load that shows the
-// default window or counts the prompt, four windows that miss, one that fitted before a game began, and the default window.
-const maxLoads = 7
+// maxLoads is what one prompt may cause in one engine, however often it is refused and sent again: the load that shows the window, and
+// one after another model has evicted it in between. A rescue's loads are the node's own.
+const maxLoads = 2
 
 // checkLoads requires that no request causes many loads, and that neither a render nor a preload shrinks a window that is on the GPU.
 func (s *storm) checkLoads(m *member) {
@@ -152,9 +171,6 @@ func (s *storm) checkLoads(m *member) {
 		}
 		if !preloads {
 			byRequest[l.RequestID] = append(byRequest[l.RequestID], l.Context)
-		}
-		if l.Replaces > 0 && l.Context > l.Replaces {
-			s.count("window: grew")
 		}
 	}
 	for id, windows := range byRequest {
@@ -181,20 +197,30 @@ func (s *storm) resumesOn(m *member, id string) int {
 	return max(responses-1, 0)
 }
 
-// checkModelList requires that an Ollama lists only the models that somebody has added.
-func (s *storm) checkModelList(m *member) {
-	tags := askDirectly(m.Engine, http.MethodGet, "/api/tags", "").Body.String()
-	for _, name := range gjson.Get(tags, "models.#.name").Array() {
-		if !slices.Contains(append(m.ownModels(), pulledModels...), strings.TrimSuffix(name.Str, ":latest")) {
-			s.t.Errorf("%s is left in the model list of %s", name, m.name)
+// judgeLength requires that a prompt is truncated or refused only if no node holds it. During a fault, the holder may be out of reach.
+func (s *storm) judgeLength(x *exchange) error {
+	if s.disturbed(x) {
+		return nil
+	}
+	for _, m := range s.members {
+		if !m.out && !m.joinsLater && x.isHeldBy(m) {
+			return fmt.Errorf("the prompt was truncated or refused, although %s had the windows %v", m.name, m.windowsDuring(x))
 		}
 	}
+	return nil
+}
+
+// isRefusedForLength tells whether a client got the error with which Ollama has an agent compact its conversation.
+func (x *exchange) isRefusedForLength(got response) bool {
+	routeRefuses := x.route == messagesRoute || x.route == responsesRoute
+	hasOutput := got.text != "" || got.thinking != "" || len(got.calls) > 0
+	return routeRefuses && !hasOutput && cluster.SaysTooLong(got.failure)
 }
 
 func (s *storm) checkWindows() {
 	for _, m := range s.inCluster() {
 		s.checkLoads(m)
-		s.checkModelList(m)
+		s.reached["window: rescued"] += strings.Count(m.Log(), "making room for a larger context window")
 		var recent api.Requests
 		if err := s.operate(m.index, http.MethodGet, "/api/v1/requests?recent=true", nil, &recent); err != nil {
 			s.t.Errorf("get the requests of %s: %v", m.name, err)
