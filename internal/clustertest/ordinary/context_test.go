@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
@@ -44,19 +45,33 @@ func withContexts(t *testing.T, cfg enginetest.Config, contexts []int, play func
 
 // ask sends a prompt to a machine, and returns the headers of its whole response.
 func (c *contextCluster) ask(machine int, path, body string) http.Header {
+	header, isRefused := c.askUnlessRefused(machine, path, body)
+	if isRefused {
+		c.t.Errorf("%s: the prompt was refused for its length, want a response", path)
+	}
+	return header
+}
+
+// askUnlessRefused is ask for a prompt that may be refused for its length.
+func (c *contextCluster) askUnlessRefused(machine int, path, body string) (_ http.Header, isRefused bool) {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) { return c.machines[machine].api.dial(ctx) }
 	client := http.Client{Transport: &http.Transport{DialContext: dial, DisableKeepAlives: true}, Timeout: time.Hour}
 	resp, err := client.Post("http://node"+path, "application/json", strings.NewReader(body))
 	if err != nil {
-		c.t.Errorf("%s: %v", path, err)
-		return nil
+		c.t.Fatalf("%s: %v", path, err)
 	}
 	defer resp.Body.Close()
-	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK {
+
+	text, err := io.ReadAll(resp.Body)
+	isRefused = resp.StatusCode == http.StatusBadRequest && cluster.SaysTooLong(string(text))
+	if err != nil || resp.StatusCode != http.StatusOK && !isRefused {
 		c.t.Errorf("%s: status %d, %v: %.200s", path, resp.StatusCode, err, text)
 	}
-	return resp.Header
+	return resp.Header, isRefused
 }
+
+// refusesLongPrompts reports whether Ollama refuses a long prompt on a route, instead of truncating it.
+func refusesLongPrompts(path string) bool { return path == "/v1/messages" || path == "/v1/responses" }
 
 func (c *contextCluster) truncated() (n int64) {
 	for _, e := range c.engines {
@@ -96,11 +111,16 @@ func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
 				token := []string{" ", "a ", "word "}[random.IntN(2+4096/limit)] // down to one byte
 				form := promptForms[random.IntN(len(promptForms))]
 				before := c.truncated()
-				header := c.ask(random.IntN(3), form.path, fmt.Sprintf(form.body, "a "+strings.Repeat(token, tokens-1)))
+				body := fmt.Sprintf(form.body, "a "+strings.Repeat(token, tokens-1))
+				header, isRefused := c.askUnlessRefused(random.IntN(3), form.path, body)
 				cut, said := c.truncated() > before, header.Get("X-Ollamamax-Cut")
-				estimated := token == " " && strings.HasPrefix(form.path, "/v1/") // nobody counts where no context is larger
-				if cut && tokens < 131072-10 || !cut && said != "" || tokens > 131072 && said != "131072" && !estimated {
-					c.t.Errorf("%v, %s, %d tokens %q: cut %t, header %q", contexts, form.path, tokens, token, cut, said)
+
+				// Ollama does not count on this route, and spaces are no words.
+				isUncountable := token == " " && form.path == "/v1/completions"
+				isLostInVain := (cut || isRefused) && tokens < 131072-10
+				isSilent := cut && tokens > 131072 && said != "131072" && !isUncountable
+				if isLostInVain || isSilent || !cut && said != "" {
+					c.t.Errorf("%v, %s, %d tokens %q: cut %t, refused %t, header %q", contexts, form.path, tokens, token, cut, isRefused, said)
 				}
 				answered[fmt.Sprint(contexts[header.Get("X-Ollamamax-Node")[0]-'a'], " cut ", cut)]++
 			}
@@ -111,15 +131,21 @@ func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
 	}
 }
 
-func TestEveryRouteReportsATruncation(t *testing.T) {
+func TestEveryRouteReportsATruncationOrRefuses(t *testing.T) {
 	withContexts(t, enginetest.Config{}, []int{1024, 2048}, func(c *contextCluster) {
 		for _, form := range promptForms {
 			for tokens, want := range map[int]int{2000: 0, 2100: 2048} {
-				header := c.ask(0, form.path, fmt.Sprintf(form.body, strings.Repeat("word ", tokens)))
+				wantsRefusal := want > 0 && refusesLongPrompts(form.path)
+				if wantsRefusal {
+					want = 0
+				}
+
+				header, isRefused := c.askUnlessRefused(0, form.path, fmt.Sprintf(form.body, strings.Repeat("word ", tokens)))
 				time.Sleep(time.Second)
 				listed := c.machines[0].gateway.Requests(true)
-				if got := listed[len(listed)-1].Truncated; got != want || (header.Get("X-Ollamamax-Cut") == "2048") != (want > 0) {
-					c.t.Errorf("%s, %d tokens: listed with %d, %v", form.path, tokens, got, header)
+				got := listed[len(listed)-1].Truncated
+				if got != want || (header.Get("X-Ollamamax-Cut") == "2048") != (want > 0) || isRefused != wantsRefusal {
+					c.t.Errorf("%s, %d tokens: listed with %d, refused %t, %v; want %d and %t", form.path, tokens, got, isRefused, header, want, wantsRefusal)
 				}
 			}
 		}

@@ -197,17 +197,25 @@ func (s *storm) resumesOn(m *member, id string) int {
 	return max(responses-1, 0)
 }
 
-// judgeLength requires that a prompt is truncated or refused only if no node holds it. During a fault, the holder may be out of reach.
+// judgeLength requires that a prompt is truncated or refused only if no node holds it. During a fault, the holder may be out of reach,
+// and after one its circuit breaker may still be open.
 func (s *storm) judgeLength(x *exchange) error {
 	if s.disturbed(x) {
 		return nil
 	}
+
+	earlier := s.periodsDuring(time.Time{}, x.began)
 	for _, m := range s.members {
-		if !m.out && !m.joinsLater && x.isHeldBy(m) {
+		hasMetFault := slices.ContainsFunc(earlier, func(p *period) bool { return p.hits(m) })
+		if !m.joinsLater && !hasMetFault && x.isHeldBy(m) {
 			return fmt.Errorf("the prompt was truncated or refused, although %s had the windows %v", m.name, m.windowsDuring(x))
 		}
 	}
 	return nil
+}
+
+func (p *period) hits(m *member) bool {
+	return slices.ContainsFunc(p.faults, func(f fault) bool { return slices.Contains(f.nodes, m.index) })
 }
 
 // isRefusedForLength tells whether a client got the error with which Ollama has an agent compact its conversation.
