@@ -13,6 +13,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
@@ -32,9 +33,11 @@ type ollama struct {
 	changed  chan struct{}
 	requests map[string]int // number of times that each request was sent here, by X-Request-Id
 	loads    int
+
+	inside, running atomic.Int64 // requests that need a model, and those of them that hold a slot
 }
 
-// dayContext is the default context window of that Ollama, and all that its models support. No prompt of a day needs more.
+// dayContext is the context window that this Ollama chooses, and all that its models support. No prompt of a day needs more.
 const dayContext = 131072
 
 // runner is a model in memory.
@@ -76,11 +79,14 @@ func (o *ollama) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if o.day.left(o.day.slow) > 0 && o.pause(r.Context(), 5*time.Second) != nil {
 			return
 		}
-		if path == "/api/ps" {
+		switch path {
+		case "/api/ps":
 			o.ps(w)
-			return
+		case "/metrics":
+			o.metrics(w)
+		default:
+			o.fake.ServeHTTP(w, r)
 		}
-		o.fake.ServeHTTP(w, r)
 	case path == "/api/show":
 		o.fake.ServeHTTP(w, r)
 	default:
@@ -105,7 +111,7 @@ func (o *ollama) infer(w http.ResponseWriter, r *http.Request, body []byte) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
-	req.Model = strings.TrimSuffix(req.Model, ":latest")
+	req.Model = strings.TrimSuffix(strings.TrimSuffix(req.Model, ":local"), ":latest")
 	id, began := r.Header.Get("X-Request-Id"), time.Now()
 	timing := o.day.find(id)
 	keep := 5 * time.Minute
@@ -123,6 +129,8 @@ func (o *ollama) infer(w http.ResponseWriter, r *http.Request, body []byte) {
 		o.requests[id]++
 		o.mu.Unlock()
 	}
+	o.inside.Add(1)
+	defer o.inside.Add(-1)
 	run, err := o.acquire(r.Context(), req.Model, cmp.Or(req.Options.Context, dayContext), cmp.Or(timing.load, o.day.load, 5*time.Second))
 	if err != nil {
 		return
@@ -137,6 +145,8 @@ func (o *ollama) infer(w http.ResponseWriter, r *http.Request, body []byte) {
 		select {
 		case run.slots <- struct{}{}:
 			defer func() { <-run.slots }()
+			o.running.Add(1)
+			defer o.running.Add(-1)
 		case <-r.Context().Done():
 			return
 		}
@@ -257,6 +267,13 @@ func (o *ollama) ps(w http.ResponseWriter) {
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	_, _ = fmt.Fprintf(w, `{"models":[%s]}`, strings.Join(list, ",")) // a client that is gone needs no list
+}
+
+// metrics tells how many requests run and wait.
+func (o *ollama) metrics(w http.ResponseWriter) {
+	running := o.running.Load()
+	waiting := max(o.inside.Load()-running, 0)
+	_, _ = fmt.Fprintf(w, "ollama_requests_running %d\nollama_requests_waiting %d\n", running, waiting) // a client that is gone needs none
 }
 
 func (o *ollama) isLoading() bool {
