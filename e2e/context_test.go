@@ -2,117 +2,109 @@ package e2e
 
 import (
 	"fmt"
-	"regexp"
-	"slices"
-	"strings"
+	"net/http"
+	"strconv"
 	"testing"
 
-	"github.com/google/go-cmp/cmp"
 	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
-	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
-// varying matches what differs between two equal responses: ids, times and cached tokens.
-var varying = regexp.MustCompile(`"(id|item_id|request_id)":"[^"]*"|"(created|created_at|completed_at|cached_tokens|cache_read_input_tokens|input_tokens)":\d+|"timings":\{[^}]*\}`)
-
-// The node's Ollama has a window that is too small for the prompts. A second Ollama has a large one, and shows what is right.
-func TestSmokeAPromptThatOutgrowsItsWindowGetsOllamasOwnResponse(t *testing.T) {
+func TestSmokeALongPromptIsReadWholeOnTheNodeThatHoldsIt(t *testing.T) {
 	testenv.Tier(t, "short")
 	t.Parallel()
-	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 1024})
-	small, large := startOllamaWith(t, []string{"OLLAMA_CONTEXT_LENGTH=512"}), startOllama(t)
-	for _, engine := range []string{small, large} {
-		createWith(t, engine, "noise", file, map[string]any{"num_thread": 1, "num_predict": 40})
-		createFrom(t, engine, "thinks", "noise", map[string]any{"renderer": "qwen3.5", "parser": "qwen3.5"})
+	narrow, wide := newWindowNode(t, "narrow", narrowWindow), newWindowNode(t, "wide", wideWindow)
+	formWithM(t, narrow, wide)
+
+	for _, route := range promptRoutes {
+		if node := route.expectWhole(t, narrow.url, "m", longPrompt); node != wide.name {
+			t.Errorf("%s: %q has served the long prompt, want %s", route.path, node, wide.name)
+		}
+		if node := route.expectWhole(t, wide.url, "m", 20); node != narrow.name {
+			t.Errorf("%s: %q has served a short prompt, want %s", route.path, node, narrow.name)
+		}
 	}
-	_, node := startReadyNode(t, "--engine-url", small)
-	long := strings.Repeat("Leaves float. ", 40) + wholeQuestion
-	for _, tc := range slices.Concat(wholeRequests, ollamaRequests) {
-		whole := strings.ReplaceAll(wholeBody(tc.path, tc.model, tc.body, "a"), wholeQuestion, long)
-		for _, body := range []string{whole, strings.TrimSuffix(whole, "}") + `,"stream":true}`} {
-			describe := func(url string) []string {
-				status, header, text := askHeader(t, "POST", url+tc.path, body, "Content-Type", "application/json")
-				head := fmt.Sprint(status, header.Get("Content-Type"), header.Get("X-Ollamamax-Cut"))
-				if status == 200 && body == whole {
-					return []string{head, fmt.Sprint(wholeResponse(t, text))}
-				}
-				return append(strings.Split(varying.ReplaceAllString(text, "…"), "\n"), head)
+	for _, n := range []windowNode{narrow, wide} {
+		if loads, truncations := loadsIn(n.ollama.program), n.ollama.truncations(); loads != 1 || truncations != 0 {
+			t.Errorf("%s: got %d loads and %d truncations, want one load and none", n.name, loads, truncations)
+		}
+	}
+}
+
+// The model was trained for the prompt, so only the owners' OLLAMA_CONTEXT_LENGTH is in its way.
+func TestAPromptThatNoWindowHoldsGetsOllamasOwnResponse(t *testing.T) {
+	testenv.Tier(t, "e2e", "ci")
+	t.Parallel()
+	narrow, wide := newWindowNode(t, "narrow", narrowWindow), newWindowNode(t, "wide", wideWindow)
+	formWithM(t, narrow, wide)
+
+	// The first round finds the model unloaded.
+	for range 2 {
+		for _, route := range promptRoutes {
+			body := route.request("m", wordsOf(overlongPrompt))
+			status, header, text := askHeader(t, "POST", narrow.url+route.path, body)
+			wantStatus, wantText := ask(t, "POST", wide.ollama.url+route.path, body)
+
+			if got, want := route.outcome(status, text), route.outcome(wantStatus, wantText); got != want {
+				t.Errorf("%s: got %s, want Ollama's own %s", route.path, got, want)
 			}
-			if diff := cmp.Diff(describe(large), describe(node)); diff != "" {
-				t.Errorf("%s, stream %t (-Ollama +node):\n%.1500s", tc.name, body != whole, diff)
+			if isRefused := status == http.StatusBadRequest; isRefused != route.refuses {
+				t.Errorf("%s: got status %d, want a refusal: %t", route.path, status, route.refuses)
+			}
+			if got := header.Get("X-Ollamamax-Cut"); !route.refuses && got != strconv.Itoa(wideWindow) {
+				t.Errorf("%s: got X-Ollamamax-Cut %q, want %d", route.path, got, wideWindow)
 			}
 		}
 	}
-	if _, ps := ask(t, "GET", small+"/api/ps", ""); !strings.Contains(ps, `"context_length":1024}`) && !strings.Contains(ps, `"context_length":1024,"runner"`) {
-		t.Errorf("the window has not grown: %s", ps)
+
+	for _, n := range []windowNode{narrow, wide} {
+		if loads := loadsIn(n.ollama.program); loads > 1 {
+			t.Errorf("%s: got %d loads, want at most one", n.name, loads)
+		}
+	}
+	if wide.ollama.truncations() == 0 {
+		t.Error("the log shows no truncation, so other tests cannot rely on it")
 	}
 }
 
-// smallWindowOllama has a default window of 512 tokens, and the model m, which was trained for 2,048. Each byte is a token.
-func smallWindowOllama(t *testing.T) loggingOllama {
-	t.Helper()
-	o := startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=512")
-	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 2048})
-	createWith(t, o.url, "m", file, map[string]any{"num_thread": 1, "num_predict": 4, "temperature": 0})
-	return o
-}
-
-// wordsOf returns a text of so many bytes.
-func wordsOf(bytes int) string { return strings.Repeat("a ", bytes/2) }
-
-// expectWhole sends a prompt on /v1, and fails the test unless the model has read all of it.
-func expectWhole(t *testing.T, url, model string, tokens int) {
-	t.Helper()
-	body := fmt.Sprintf(`{"model":%q,"max_tokens":4,"messages":[{"role":"user","content":%q}]}`, model, wordsOf(tokens))
-	if _, text := ask(t, "POST", url+"/v1/chat/completions", body); gjson.Get(text, "usage.prompt_tokens").Int() < int64(tokens) {
-		t.Errorf("%d tokens for %s: %s", tokens, model, text)
-	}
-}
-
-// `ollama cp` gives a model the name that an agent expects. Ollama runs both names in one process.
-func TestTwoNamesOfAModelShareItsWindow(t *testing.T) {
-	testenv.Tier(t, "e2e")
-	t.Parallel()
-	o := smallWindowOllama(t)
-	ask(t, "POST", o.url+"/api/copy", `{"source":"m","destination":"twin"}`)
-	_, node := startReadyNode(t, "--engine-url", o.url)
-	for range 3 {
-		expectWhole(t, node, "twin", 20)
-		expectWhole(t, node, "m", 700)
-	}
-	if loads := loadsIn(o.program); loads != 2 {
-		t.Errorf("one step of growth has caused %d loads", loads)
-	}
-}
-
-func TestAGrownWindowIsShownAndLeavesNothingBehind(t *testing.T) {
+func TestANumCtxSharesTheLoadedWindow(t *testing.T) {
 	testenv.Tier(t, "e2e", "ci")
 	t.Parallel()
-	o := smallWindowOllama(t)
-	_, before := ask(t, "GET", o.url+"/api/tags", "")
-	process, node := startReadyNode(t, "--engine-url", o.url)
-	expectWhole(t, node, "m", 700)
-	for command, want := range map[string]string{"requests --recent": " 1024 ", "ps": " 1024 ", "explain m": "up to 2048"} {
-		eventually(t, command+" shows "+want, func() bool {
-			text, _ := run(t, append(strings.Fields(command), "--api", node)...)
-			return strings.Contains(text, want)
-		})
-	}
-	process.kill()
-	if _, after := ask(t, "GET", o.url+"/api/tags", ""); after != before {
-		t.Errorf("Ollama has listed %s, and now lists %s", before, after)
+	o := ollamaWithWindow(t, 0)
+	_, node := startReadyNode(t, "--engine-url", o.url)
+
+	for _, step := range []struct {
+		tokens        int
+		options       string
+		window, loads int
+	}{
+		{20, ``, trainedWindow, 1},
+		{20, `"num_ctx":512`, trainedWindow, 1},
+		{700, `"num_ctx":1024`, trainedWindow, 1},
+		{20, ``, trainedWindow, 1},
+		{700, `"num_ctx":512`, 512, 2}, // the client's own window decides where its prompt is truncated
+	} {
+		body := fmt.Sprintf(`{"model":"m","stream":false,"prompt":%q,"options":{%s}}`, wordsOf(step.tokens), step.options)
+		if status, text := ask(t, "POST", node+"/api/generate", body); status != http.StatusOK {
+			t.Fatalf("%d tokens with {%s}: got %d %s, want a response", step.tokens, step.options, status, text)
+		}
+
+		_, listed := ask(t, "GET", o.url+"/api/ps", "")
+		window, loads := int(gjson.Get(listed, "models.0.context_length").Int()), loadsIn(o.program)
+		if window != step.window || loads != step.loads {
+			t.Errorf("%d tokens with {%s}: got a window of %d after %d loads, want %d after %d",
+				step.tokens, step.options, window, loads, step.window, step.loads)
+		}
 	}
 }
 
 func TestImpossibleWindowsGetOllamasOwnResponses(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	t.Parallel()
-	alone, behind := smallWindowOllama(t), smallWindowOllama(t)
+	alone, behind := ollamaWithWindow(t, narrowWindow), ollamaWithWindow(t, narrowWindow)
 	_, node := startReadyNode(t, "--engine-url", behind.url)
-	expectWhole(t, alone.url, "m", 20)
-	expectWhole(t, node, "m", 20)
+
 	for _, tc := range []struct {
 		tokens int
 		fields string
@@ -120,42 +112,47 @@ func TestImpossibleWindowsGetOllamasOwnResponses(t *testing.T) {
 		{3000, ``}, {9000, `,"truncate":false`}, // more than the model was trained for
 		{700, `,"options":{"num_ctx":0}`}, {700, `,"options":{"num_ctx":-5}`}, {700, `,"options":{"num_ctx":1000000000}`},
 	} {
-		describe := func(url, more string) string {
-			status, text := ask(t, "POST", url+"/api/generate", fmt.Sprintf(`{"model":"m","stream":false,"prompt":%q%s}`, wordsOf(tc.tokens), tc.fields+more))
+		describe := func(url string) string {
+			status, text := ask(t, "POST", url+"/api/generate", fmt.Sprintf(`{"model":"m","stream":false,"prompt":%q%s}`, wordsOf(tc.tokens), tc.fields))
 			return fmt.Sprint(status, " ", gjson.Get(text, "[response,prompt_eval_count,error]").Raw)
 		}
-		largest := ""
-		if tc.tokens > 2048 {
-			largest = `,"options":{"num_ctx":2048}`
-		}
-		if want, got := describe(alone.url, largest), describe(node, ""); got != want {
+		if want, got := describe(alone.url), describe(node); got != want {
 			t.Errorf("%d tokens%s: %s, and from Ollama alone %s", tc.tokens, tc.fields, got, want)
 		}
 	}
 	if got, want := loadsIn(behind.program), loadsIn(alone.program); got > want {
 		t.Errorf("%d loads, and with Ollama alone %d", got, want)
 	}
-	if alone.truncations() == 0 {
-		t.Error("the log shows no truncation, so other tests cannot rely on it")
-	}
 }
 
-// The long prompt skips a size, which needs the exact length from Ollama's refusal.
-func TestAWindowGrowsFromTheNumCtxOfAModelfile(t *testing.T) {
-	testenv.Tier(t, "e2e")
+// A node of previousRelease grows a window by itself, so each long prompt may be served by either node. Only the wide one has the model far.
+func TestLongPromptsPassBetweenThePreviousReleaseAndThisOne(t *testing.T) {
+	testenv.Tier(t, "releases")
 	t.Parallel()
-	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 2048})
-	o := startLogging(t, newest(t), "OLLAMA_CONTEXT_LENGTH=256")
-	createWith(t, o.url, "m", file, map[string]any{"num_thread": 1, "num_predict": 4, "num_ctx": 512})
-	_, node := startReadyNode(t, "--engine-url", o.url)
-	for _, step := range []struct{ tokens, window int }{{20, 512}, {400, 512}, {1400, 2048}} {
-		expectWhole(t, node, "m", step.tokens)
-		_, listed := ask(t, "GET", o.url+"/api/ps", "")
-		if window := int(gjson.Get(listed, "models.0.context_length").Int()); window != step.window {
-			t.Errorf("%d tokens have a window of %d, want %d", step.tokens, window, step.window)
-		}
-	}
-	if loads := loadsIn(o.program); loads > 2 {
-		t.Errorf("%d loads, want 2", loads)
+	for _, old := range []string{"narrow", "wide"} {
+		t.Run(old+" is the previous release", func(t *testing.T) {
+			t.Parallel()
+			narrow, wide := newWindowNode(t, "narrow", narrowWindow), newWindowNode(t, "wide", wideWindow)
+			map[string]windowNode{"narrow": narrow, "wide": wide}[old].executable = releaseProgram(t, previousRelease)
+			createFrom(t, wide.ollama.url, "far", "m", map[string]any{"system": "Be brief."})
+			formWithM(t, narrow, wide)
+
+			for _, route := range promptRoutes {
+				route.expectWhole(t, narrow.url, "far", longPrompt)
+				route.expectWhole(t, wide.url, "m", longPrompt)
+				route.expectWhole(t, narrow.url, "m", longPrompt)
+			}
+
+			for _, entry := range []windowNode{narrow, wide} {
+				for _, route := range promptRoutes {
+					status, header, text := askHeader(t, "POST", entry.url+route.path, route.request("m", wordsOf(2*trainedWindow)))
+					isTruncated := status == http.StatusOK && header.Get("X-Ollamamax-Cut") != ""
+					isRefused := status == http.StatusBadRequest && route.refuses
+					if !isTruncated && !isRefused {
+						t.Errorf("%s at %s: got %d %v %s, want a reported truncation or Ollama's refusal", route.path, entry.name, status, header, text)
+					}
+				}
+			}
+		})
 	}
 }

@@ -231,7 +231,7 @@ func (s *workshop) runner(at *worker) http.HandlerFunc {
 			new(scriptedMachine).ServeHTTP(w, r)
 			return
 		}
-		prompt := gjson.GetBytes(body, "prompt").Str
+		prompt := scriptedPrompt(gjson.ParseBytes(body))
 		turn, tokens := taskTokens(prompt, at.name)
 		for i := 0; i <= len(tokens); i++ {
 			if s.diesNow(at, turn, tokens, i) {

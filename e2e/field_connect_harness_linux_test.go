@@ -129,7 +129,7 @@ func (m *sabotagingModel) runner(node string) http.HandlerFunc {
 			new(scriptedMachine).ServeHTTP(w, r)
 			return
 		}
-		prompt := gjson.GetBytes(body, "prompt").Str
+		prompt := scriptedPrompt(gjson.ParseBytes(body))
 		turn, tokens := m.script.tokens(prompt, node)
 		s := m.claim(node, prompt, turn)
 		for i := 0; i <= len(tokens); i++ {

@@ -20,9 +20,8 @@ func TestFieldGPUWithExpertsInRAM(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	const promptTokens = 12000
 	fieldDir(t)
-	g := startOllamaOnGPU(t, buildSimulatedGPU(t), hollowModel(t, "moe"), gpuSetup{total: 8 << 10, taken: 512})
+	g := startOllamaOnGPU(t, buildSimulatedGPU(t), hollowModel(t, "moe"), gpuSetup{total: 8 << 10, taken: 512, env: []string{"OLLAMA_CONTEXT_LENGTH=16384"}})
 	g.startNode()
-	eventually(t, "the node lists the model", func() bool { return g.advertised() > 0 })
 
 	var command string
 	eventually(t, "doctor suggests a larger batch", func() bool {
@@ -37,15 +36,12 @@ func TestFieldGPUWithExpertsInRAM(t *testing.T) {
 	eventually(t, "the suggestion ends once the tag exists", func() bool { return g.commandForLargerBatch() == "" })
 	larger := g.prefill("m:b2048", promptTokens)
 
-	// The last batch is partial, so the counts are rounded up.
-	if want := (usual.batches + 3) / 4; larger.batches != want {
+	// Ollama's own batches have 1,024 tokens. The last one is partial, so the counts are rounded up.
+	if want := (usual.batches + 1) / 2; larger.batches != want {
 		t.Errorf("got %d batches with the new tag and %d without it, want %d", larger.batches, usual.batches, want)
 	}
 	if larger.entry.ContextLength != usual.entry.ContextLength {
 		t.Errorf("got a window of %d with the new tag, want %d as without it", larger.entry.ContextLength, usual.entry.ContextLength)
-	}
-	if larger.advertised < larger.entry.ContextLength || larger.advertised > usual.advertised {
-		t.Errorf("got %d advertised tokens with the new tag, want from its window to the %d without it", larger.advertised, usual.advertised)
 	}
 
 	grown := int(larger.entry.Size-usual.entry.Size) >> 20
@@ -78,7 +74,6 @@ func (g *gpuNode) commandForLargerBatch() string {
 type prefillOnGPU struct {
 	batches, computeMiB int            // from llama.cpp's log
 	entry               cluster.Loaded // the node's
-	advertised          int
 }
 
 // prefill sends a long prompt through the node to a model that does not fit into VRAM, and checks the node's verdict on its load.
@@ -96,8 +91,6 @@ func (g *gpuNode) prefill(model string, tokens int) (p prefillOnGPU) {
 		return len(loaded) == 1 && cluster.CanonicalModel(loaded[0].Name) == cluster.CanonicalModel(model)
 	})
 	p.entry = g.awaitVerdict()
-	_, shown := ask(g.t, "POST", g.url+"/api/show", fmt.Sprintf(`{"model":%q}`, model))
-	p.advertised = int(gjson.Get(shown, `model_info.*\.context_length`).Int())
 
 	log := g.lastLoadsLog()
 	p.batches = strings.Count(log, "cached n_tokens = ") // llama.cpp logs this before each batch of a prompt
@@ -108,8 +101,8 @@ func (g *gpuNode) prefill(model string, tokens int) (p prefillOnGPU) {
 	p.computeMiB, _ = strconv.Atoi(buffer[1]) // they are digits
 
 	onGPU := int64(g.runnerMiB() - driverMiB)
-	g.t.Logf("%s: %d batches in a window of %d; %d MiB on the GPU, with a compute buffer of %d | node: %s, %d of %d MiB, %d tokens advertised",
-		model, p.batches, p.entry.ContextLength, onGPU, p.computeMiB, p.entry.Fit, p.entry.VRAM>>20, p.entry.Size>>20, p.advertised)
+	g.t.Logf("%s: %d batches in a window of %d; %d MiB on the GPU, with a compute buffer of %d | node: %s, %d of %d MiB",
+		model, p.batches, p.entry.ContextLength, onGPU, p.computeMiB, p.entry.Fit, p.entry.VRAM>>20, p.entry.Size>>20)
 
 	wrongBy := p.entry.VRAM>>20 - onGPU
 	if p.entry.Fit != cluster.Spilled || max(wrongBy, -wrongBy) > mostWrongMiB {

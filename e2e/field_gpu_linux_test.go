@@ -35,53 +35,32 @@ func TestFieldGPU(t *testing.T) {
 	fieldDir(t)
 	backend := buildSimulatedGPU(t)
 
-	// The estimate does not know the buffers that attention needs without flash attention.
-	spills := gpuSetup{shape: "14b", total: 16384, taken: 1024, env: []string{"OLLAMA_FLASH_ATTENTION=0"}}
-	t.Run("a spill is followed by a smaller window", func(t *testing.T) {
-		g := startOnGPU(t, backend, spills)
-		g.wantOnGPU(17000)
-		if loads := loadsIn(g.ollama); loads != 3 {
-			t.Errorf("%d loads, want the default window, one that spills, and one that fits", loads)
-		}
-	})
-	t.Run("the advertised window leaves VRAM to a desktop", func(t *testing.T) {
-		g := startOnGPU(t, backend, gpuSetup{shape: "14b", total: 16384, taken: 3072})
-		eventually(t, "less is advertised than an empty GPU holds", func() bool { return g.advertised() < 32768 })
-		g.wantOnGPU(max(g.advertised()*9/10, 16384))
-	})
-	t.Run("a quantized KV cache holds more", func(t *testing.T) {
-		env := []string{"OLLAMA_FLASH_ATTENTION=1", "OLLAMA_KV_CACHE_TYPE=q8_0"}
-		startOnGPU(t, backend, gpuSetup{shape: "14b", total: 12288, env: env}).wantOnGPU(22000)
-	})
-	t.Run("Ollama's wrong sizes for sliding-window attention do not mislead", func(t *testing.T) {
-		startOnGPU(t, backend, gpuSetup{shape: "sliding", total: 12288, taken: 1024}).wantOnGPU(35000)
-	})
-	t.Run("a game is forgotten when it ends", func(t *testing.T) {
-		g := startOnGPU(t, backend, gpuSetup{shape: "14b", total: 16384})
-		g.take(5120)
-		if read := g.converse(20000); read < 20000 || g.isOnGPU() {
-			t.Fatalf("during the game, want the whole prompt with a partial offload: %d tokens in %s", read, g.loaded())
+	t.Run("a window from during a game is fitted again when the game has ended", func(t *testing.T) {
+		g := startOnGPU(t, backend, gpuSetup{shape: "8b", total: 12288, taken: 5120})
+		if window := g.window(); window >= 30000 {
+			t.Fatalf("got a window of %d during the game, want one that the prompt exceeds", window)
 		}
 		time.Sleep(15 * time.Second) // until the node has measured the free VRAM
-		if tokens := g.advertised(); tokens >= 20000 {
-			t.Errorf("%d tokens are advertised during the game", tokens)
-		}
+
 		g.take(0)
-		eventually(t, "a large window is advertised again", func() bool { return g.advertised() > 32000 })
 		g.wantOnGPU(30000)
+		g.wantLoads(2)
 	})
-	t.Run("selftest reports a window that fits", func(t *testing.T) {
-		g := startOnGPU(t, backend, spills)
-		ask(t, "POST", g.url+"/api/generate", `{"model":"m","keep_alive":0}`)
-		eventually(t, "the model is unloaded", func() bool { return !g.loaded().Exists() })
-		out, _ := run(t, "selftest", "--json", "--api", g.url)
-		check := gjson.Get(out, `checks.#(check=="context")`)
-		t.Log(check)
-		tokens := check.Get("context").Int()
-		ask(t, "POST", g.engine+"/api/generate", fmt.Sprintf(`{"model":"m","options":{"num_ctx":%d}}`, tokens))
-		if tokens < 16384 || !g.isOnGPU() {
-			t.Errorf("Ollama alone has %s after %s", g.loaded(), out)
+	t.Run("a prompt that no window holds causes no load", func(t *testing.T) {
+		g := startOnGPU(t, backend, gpuSetup{shape: "8b", total: 8192, taken: 512})
+		window := g.window()
+		for range 3 {
+			if read := g.converse(window + 1000); read >= window {
+				t.Errorf("got %d tokens read, want a prompt that is truncated to the window of %d", read, window)
+			}
 		}
+		g.wantLoads(1)
+	})
+	t.Run("selftest keeps the fitted window", func(t *testing.T) {
+		g := startOnGPU(t, backend, gpuSetup{shape: "8b", total: 12288, taken: 1024})
+		out, _ := run(t, "selftest", "--api", g.url) // the simulated GPU generates no real text, so checks may fail
+		t.Log(out)
+		g.wantLoads(1)
 	})
 }
 
@@ -151,6 +130,7 @@ PATH=$PWD/field/gpu:$PATH exec unshare -m sh -ec '
 	g.env = []string{"GPU_FOLDER=" + g.folder, "GPU_NODE=" + binary}
 	g.models = quietModels + ", check_rate: 0" // a hollow file does not match its digest
 	form(g.t, g.member)
+	eventually(g.t, "the node lists the model", func() bool { return len(nodeOf(g.t, g.member, g.name).Models) > 0 })
 }
 
 // write replaces a file at once, because other processes keep reading it.
@@ -200,7 +180,11 @@ func (g *gpuNode) isOnGPU() bool {
 	return loaded.Get("size_vram").Int() >= max(loaded.Get("size").Int(), 1)
 }
 
-func (g *gpuNode) advertised() int {
-	_, text := ask(g.t, "POST", g.url+"/api/show", `{"model":"m"}`)
-	return int(gjson.Get(text, `model_info.*\.context_length`).Int())
+func (g *gpuNode) window() int { return int(g.loaded().Get("context_length").Int()) }
+
+func (g *gpuNode) wantLoads(want int) {
+	g.t.Helper()
+	if got := loadsIn(g.ollama); got != want {
+		g.t.Errorf("got %d loads, want %d", got, want)
+	}
 }

@@ -85,17 +85,12 @@ func TestFieldGPUCorrectsAWrongEstimate(t *testing.T) {
 				t.Fatalf("got an estimate of %d bytes a token, want one that is 20 times off %d", estimate, perToken)
 			}
 
-			g.wantOnGPU(20000)
+			g.loadAt(g.url, 8192) // the sizes of two windows show what a token costs
 			eventually(t, "the node reports a measured cost", func() bool { return footprint().Measured })
-			measured, advertised := footprint().PerToken, g.advertised()
-			t.Logf("estimated %d bytes a token and measured %d; %d tokens are advertised", estimate, measured, advertised)
+			measured := footprint().PerToken
+			t.Logf("estimated %d bytes a token and measured %d", estimate, measured)
 			if math.Abs(float64(measured)/perToken-1) > 0.1 {
 				t.Errorf("got %d bytes a token, want %d within 10 %%", measured, perToken)
-			}
-
-			g.loadAt(g.engine, advertised)
-			if advertised < 36864 || !g.isOnGPU() {
-				t.Errorf("got %s with the advertised window, want at least 36864 tokens on the GPU", g.loaded())
 			}
 		})
 	}
@@ -190,9 +185,9 @@ func TestFieldGPUVerdicts(t *testing.T) {
 
 // These are the ways in which a model gets loaded.
 const (
-	byNumCtx     = "num_ctx"
-	byLongPrompt = "long prompt"
-	pastTheNode  = "directly"
+	byNumCtx    = "num_ctx"
+	byOllama    = "fitted"
+	pastTheNode = "directly"
 )
 
 type drawnLoad struct {
@@ -206,17 +201,14 @@ type drawnLoad struct {
 func drawLoad(seed int) drawnLoad {
 	r := rand.New(rand.NewPCG(uint64(seed), 0))
 	d := drawnLoad{
-		seed: seed, way: []string{byNumCtx, byLongPrompt, pastTheNode}[seed%3],
+		seed: seed, way: []string{byNumCtx, byOllama, pastTheNode}[seed%3],
 		pages: seed%2 == 0,
 	}
 	shouldFit := seed%4 < 2
 	shape := gpuShapes[r.IntN(len(gpuShapes))]
 	d.shape = shape.name
 
-	mostTokens := 131072
-	if d.way == byLongPrompt {
-		mostTokens = 65536 // the default of context.max
-	}
+	const mostTokens = 131072
 	for {
 		d.total = []int{6, 8, 12, 16, 20, 24, 32}[r.IntN(7)] << 10
 		d.taken = 256 + r.IntN(min(d.total/2, 6144))
@@ -236,28 +228,19 @@ func drawLoad(seed int) drawnLoad {
 func (d drawnLoad) play(t *testing.T, backend, model string) *judgedLoad {
 	g := startOllamaOnGPU(t, backend, model, d.gpuSetup)
 	g.startNode()
-	eventually(t, "the node lists the model", func() bool { return g.advertised() > 0 })
 
 	switch d.way {
 	case byNumCtx:
 		g.loadAt(g.url, d.window)
-	case byLongPrompt:
-		g.converse(d.window * 7 / 8)
+	case byOllama: // the drawn window has only steered the memory
+		g.converse(100)
 	case pastTheNode:
 		g.loadAt(g.engine, d.window)
 	}
 
-	// The node may load the model again by itself, and then the verdict and the truth could be about different loads.
-	for range 3 {
-		loads := loadsIn(g.ollama)
-		l := &judgedLoad{drawnLoad: d, entry: g.awaitVerdict(), loads: loads, demand: d.taken + g.runnerMiB()}
-		if loadsIn(g.ollama) == loads {
-			l.readLog(t, g.lastLoadsLog())
-			return l
-		}
-	}
-	t.Fatal("the node keeps loading the model")
-	return nil
+	l := &judgedLoad{drawnLoad: d, entry: g.awaitVerdict(), loads: loadsIn(g.ollama), demand: d.taken + g.runnerMiB()}
+	l.readLog(t, g.lastLoadsLog())
+	return l
 }
 
 // awaitVerdict returns the node's entry for the loaded model. The node gets a few seconds to ask the driver, and more while it
@@ -271,7 +254,7 @@ func (g *gpuNode) awaitVerdict() (entry cluster.Loaded) {
 			return false
 		}
 		entry = loaded[0]
-		return entry.ContextLength == int(g.loaded().Get("context_length").Int())
+		return entry.ContextLength == g.window()
 	}
 	eventually(g.t, "the node lists the model with Ollama's window", isListed)
 

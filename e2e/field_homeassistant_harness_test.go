@@ -248,7 +248,7 @@ func (m *homeModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	prompt := request.Get("prompt").Str
+	prompt := scriptedPrompt(request)
 	_, afterCommand, isVoice := strings.Cut(prompt, lampCommand)
 	switch {
 	case strings.Contains(prompt, reportTask):
@@ -266,7 +266,7 @@ func (m *homeModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 // report continues the report that the prompt ends with. A grammar makes it begin a new document, as it would a real model.
 func (m *homeModel) report(w http.ResponseWriter, r *http.Request, request gjson.Result) {
-	prompt, tokens := request.Get("prompt").Str, reportTokens()
+	prompt, tokens := scriptedPrompt(request), reportTokens()
 	hasGrammar := request.Get("grammar").Str != "" || request.Get("json_schema").Exists()
 	written := len(tokens)
 	for written > 0 && (hasGrammar || !strings.HasSuffix(prompt, strings.Join(tokens[:written], ""))) {

@@ -37,7 +37,7 @@ var longTurnFormats = []struct{ route, body, response string }{
 func TestFieldALongConversationOnV1CostsOneCallForEachTurn(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	file := toyFile(t, tinymodel.Spec{Name: "noise", Layers: 1, Width: 64, Context: 131072, Tokenizer: trainedTokenizer(t)})
-	alone, behind := startLoggingOllama(t, "OLLAMA_CONTEXT_LENGTH=65536"), startLoggingOllama(t)
+	alone, behind := startLoggingOllama(t), startLoggingOllama(t)
 	for _, engine := range []loggingOllama{alone, behind} {
 		createWith(t, engine.url, "toy", file, map[string]any{"num_thread": 1})
 		createFrom(t, engine.url, "m", "toy", map[string]any{"renderer": "qwen3.5", "parser": "qwen3.5"})

@@ -243,7 +243,7 @@ func (m *toolModel) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		new(scriptedMachine).ServeHTTP(w, r)
 		return
 	}
-	prompt := gjson.GetBytes(body, "prompt").Str
+	prompt := scriptedPrompt(gjson.ParseBytes(body))
 	m.mu.Lock()
 	m.prompts = append(m.prompts, withoutChance(prompt))
 	m.mu.Unlock()

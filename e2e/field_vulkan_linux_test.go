@@ -54,8 +54,6 @@ func TestFieldVulkanPassesSelftest(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	gpu := memberOn(t, "gpu", "")
 	cpu := memberOn(t, "cpu", "")
-	gpu.env = append(gpu.env, "OLLAMA_CONTEXT_LENGTH=512")
-	cpu.env = append(cpu.env, "OLLAMA_CONTEXT_LENGTH=512")
 
 	// The response moves to the node with the later name. Lavapipe may compile a shader for longer than a move may take.
 	cpu.name = "plain"
@@ -65,28 +63,11 @@ func TestFieldVulkanPassesSelftest(t *testing.T) {
 	t.Log(out)
 	for _, row := range []string{
 		"gpu gpu passed 100% on the GPU", "plain gpu skipped", "gpu long-prompt passed", "gpu kv-cache passed",
-		"gpu context passed grew from 512", "gpu began a response, and plain finished it",
+		"gpu began a response, and plain finished it",
 	} {
 		if code != 0 || !strings.Contains(strings.Join(strings.Fields(out), " "), row) {
 			t.Errorf("got exit status %d and the rows above, want 0 and %q", code, row)
 		}
-	}
-}
-
-func TestFieldVulkanWindowGrows(t *testing.T) {
-	testenv.Tier(t, "e2e")
-	gpu := memberOn(t, "gpu", "")
-	gpu.env = append(gpu.env, "OLLAMA_CONTEXT_LENGTH=512")
-	form(t, gpu).share(t, smallNoise(t))
-
-	newLongChat(t, 1, 50).ask(gpu, "")
-	before := awaitOffload(t, gpu, "full")
-	reply := newLongChat(t, 2, 700).ask(gpu, "")
-	after := awaitOffload(t, gpu, "full")
-
-	t.Logf("from %+v to %+v for %d tokens", before, after, reply.tokens)
-	if before.window != 512 || reply.tokens < 700 || after.vram <= before.vram {
-		t.Error("got the figures above, want all of the prompt in a window that has grown from 512, and takes more VRAM")
 	}
 }
 

@@ -119,7 +119,7 @@ func agentWaits(t *testing.T, agent codingAgent, url string, engine *slowEngine)
 			"cluster": func(t *testing.T) { got = agent.work(t, url, "m", late) },
 			"engine":  func(t *testing.T) { want = agent.work(t, engine.url, "m", direct) },
 		})
-		// A node may send a request twice: to learn whether a larger context window would help, and then with truncation.
+		// A node may send a request twice: to learn whether it fits, and then for the engine to truncate or refuse.
 		requests, sent := engine.countIDs(late), engine.count(late)
 		if requests != engine.count(direct) || sent > 2*requests || (got.err == nil) != (want.err == nil) {
 			t.Errorf("%d requests, sent %d times: %v\nbut after status 400, %d: %v", requests, sent, got, engine.count(direct), want)

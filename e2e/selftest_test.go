@@ -13,9 +13,6 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b, c := saver(t, "a", ""), saver(t, "b", ""), saver(t, "c", "")
-	for _, m := range []*member{a, b, c} {
-		m.env = append(m.env, "OLLAMA_CONTEXT_LENGTH=512")
-	}
 	form(t, a, b, c).share(t, filepath.Join(engineDir(t), "noise.gguf"))
 	if code, text := ask(t, "POST", a.url+"/api/generate", `{"model":"m","keep_alive":-1}`, "X-Require-Label", "is=c"); code != 200 {
 		t.Fatal(code, text)
@@ -26,7 +23,6 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	for _, row := range []string{
 		"a long-prompt passed", "b long-prompt passed", "c long-prompt passed", "a kv-cache passed", "c kv-cache passed",
 		"b kv-cache passed", "links passed", "a began a response, and b finished it",
-		"a context passed grew from 512", "b context passed grew from 512", "c context skipped",
 	} {
 		if code != 0 || !strings.Contains(strings.Join(strings.Fields(out), " "), row) {
 			t.Errorf("exit status %d, want 0 and %q", code, row)

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"net"
 	"net/http/httptrace"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strconv"
@@ -24,39 +23,15 @@ import (
 // stuckWithin is longer than a node needs to report a stuck Ollama.
 const stuckWithin = 100 * time.Second
 
-// TestOnlyARealOllamaThatIsIdleBesideAWaitingRequestIsStuck mostly waits, for two minutes.
-func TestOnlyARealOllamaThatIsIdleBesideAWaitingRequestIsStuck(t *testing.T) {
+// TestARealOllamaThatWaitsForItsRunnerIsNotStuck mostly waits, for two minutes.
+func TestARealOllamaThatWaitsForItsRunnerIsNotStuck(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	fromTheStart(t, func(t *testing.T) {
 		atOnce(t, map[string]func(t *testing.T){
-			"direct requests deadlock it":    aDeadlockIsAFaultWhoseRemedyWorks,
 			"a load takes long":              aLongLoadIsNoFault,
 			"a runner computes a long batch": aLongBatchIsNoFault,
 		})
 	})
-}
-
-func aDeadlockIsAFaultWhoseRemedyWorks(t *testing.T) {
-	o := startWatchedOllama(t)
-	o.deadlock(t)
-	response := inBackground(func() error { return short(o.node, "sentence") })
-	began := time.Now()
-
-	eventually(t, "the node reports the deadlock", func() bool { return len(o.openFaults(t)) > 0 })
-	fault := o.openFaults(t)[0]
-	t.Logf("after %v: %s. %s. %s. %s.", time.Since(began).Round(time.Second), fault.What, fault.Cause, fault.Cluster, fault.Advice)
-	if !strings.Contains(fault.Advice, "`ollama stop noise`") {
-		t.Fatalf("the advice is %q, want `ollama stop noise`", fault.Advice)
-	}
-
-	stop := exec.CommandContext(t.Context(), newest(t), "stop", "noise")
-	stop.Env = []string{"HOME=" + t.TempDir(), "OLLAMA_HOST=" + o.url, "OLLAMA_NO_CLOUD=1"}
-	output, err := stop.CombinedOutput()
-	if err != nil {
-		t.Fatalf("ollama stop: %v: %s", err, output)
-	}
-	awaitResponse(t, response)
-	eventually(t, "the fault is over", func() bool { return len(o.openFaults(t)) == 0 })
 }
 
 func aLongLoadIsNoFault(t *testing.T) {
@@ -123,7 +98,7 @@ func startWatchedOllama(t *testing.T) *watchedOllama {
 	command, marker := slowOllama(t)
 	dir := t.TempDir()
 	addr := freeAddr(t)
-	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1", "OLLAMA_DEBUG=1"}
+	env := []string{"HOME=" + dir, "OLLAMA_MODELS=" + filepath.Join(dir, "models"), "OLLAMA_HOST=" + addr, "OLLAMA_NO_CLOUD=1"}
 	o := &watchedOllama{url: "http://" + addr, marker: marker, ollama: start(t, env, command, "serve")}
 	eventually(t, "Ollama answers", func() bool { return responds(o.url + "/api/version") })
 	for _, model := range []string{"noise", "sentence"} {
@@ -135,26 +110,6 @@ func startWatchedOllama(t *testing.T) *watchedOllama {
 		t.Fatal(err)
 	}
 	return o
-}
-
-// deadlock has a request with keep_alive reach the busy model while Ollama waits to reload it. No request passes the node.
-func (o *watchedOllama) deadlock(t *testing.T) {
-	t.Helper()
-	err := streamDirectlyUntil(o.url, func() {
-		go func() {
-			resp, err := client.Post(o.url+"/api/generate", "application/json", strings.NewReader(`{"model":"noise","options":{"num_ctx":300}}`))
-			if err == nil {
-				resp.Body.Close()
-			}
-		}()
-		eventually(t, "Ollama waits to reload the model", func() bool {
-			return strings.Contains(o.ollama.output.String(), "waiting for pending requests to complete")
-		})
-		ask(t, "POST", o.url+"/api/generate", `{"model":"noise","keep_alive":-1,"options":{"num_thread":1}}`)
-	})
-	if err != nil {
-		t.Fatal(err)
-	}
 }
 
 // runnerWith returns the id of a child process of the Ollama whose command line has a text, or 0.

@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"fmt"
 	"io"
+	"math/big"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
@@ -209,7 +210,7 @@ func (m *scriptedMachine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case r.Method == http.MethodGet:
 		fmt.Fprint(w, `{"status":"ok"}`)
 	case r.URL.Path == "/tokenize":
-		fmt.Fprintf(w, `{"tokens":[%s1]}`, strings.Repeat("1,", len(q.Get("content").Str)/4))
+		_ = json.NewEncoder(w).Encode(map[string]any{"tokens": scriptedTokens(q.Get("content"))})
 	case !q.Get("stream").Bool():
 		fmt.Fprint(w, `{"generation_settings/grammar":"root ::= \"x\""}`)
 	default:
@@ -217,8 +218,31 @@ func (m *scriptedMachine) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
+// scriptedTokens tokenizes a text, or a list of texts and tokens. A token's id is its bytes.
+func scriptedTokens(content gjson.Result) []int64 {
+	ids := []int64{}
+	for _, part := range content.Array() {
+		if part.Type == gjson.Number {
+			ids = append(ids, part.Int())
+		}
+		for piece := range slices.Chunk([]byte(part.Str), 4) {
+			ids = append(ids, new(big.Int).SetBytes(piece).Int64())
+		}
+	}
+	return ids
+}
+
+// scriptedPrompt returns the prompt of a request to a llama-server as text. Ollama may send it as tokens.
+func scriptedPrompt(request gjson.Result) string {
+	var text []byte
+	for _, id := range scriptedTokens(request.Get("prompt")) {
+		text = append(text, big.NewInt(id).Bytes()...)
+	}
+	return string(text)
+}
+
 func (m *scriptedMachine) write(w http.ResponseWriter, r *http.Request, q gjson.Result) {
-	prompt := q.Get("prompt").Str
+	prompt := scriptedPrompt(q)
 	tag := accidentTag.FindStringSubmatch(prompt)
 	if tag == nil {
 		http.Error(w, "the prompt names no accident", http.StatusBadRequest)

@@ -9,8 +9,6 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
@@ -21,9 +19,9 @@ func TestFieldTrainedVisionModelSeesPictures(t *testing.T) {
 	red, blue := circle(t, color.RGBA{R: 255, A: 255}), circle(t, color.RGBA{B: 255, A: 255})
 
 	// Ollama puts a message's picture after its text, but this model has learned to see it first. So the picture has a message of its own.
-	question := func(id, text, picture string, earlier ...map[string]any) prompt {
+	question := func(id, text, picture string) prompt {
 		return pair.chat(t, id, map[string]any{
-			"messages": append(earlier, map[string]any{"role": "user", "images": []string{picture}}, map[string]any{"role": "user", "content": text}),
+			"messages": []map[string]any{{"role": "user", "images": []string{picture}}, {"role": "user", "content": text}},
 			"stream":   true, "options": map[string]any{"temperature": 0, "num_predict": 16},
 		})
 	}
@@ -56,24 +54,6 @@ func TestFieldTrainedVisionModelSeesPictures(t *testing.T) {
 			t.Errorf("the client has %q, want the text of both engines", got.Text)
 		}
 		expectColour(t, got, "blue")
-	})
-
-	pair.restartKilled(t)
-	t.Run("a growing window", func(t *testing.T) {
-		const defaultWindow, noteTokens = 2048, 2100
-		notes := []map[string]any{
-			{"role": "user", "content": "My notes:" + strings.Repeat(" We met at the station.", noteTokens/6)},
-			{"role": "assistant", "content": "Thank you."},
-		}
-		got := undisturbed(t, pair.entry.url, []prompt{question("long", whichColour, red, notes...)})[0]
-		expectColour(t, got, "red")
-
-		_, loaded := ask(t, "GET", pair.engines[got.Node]+"/api/ps", "")
-		window, tokens := gjson.Get(loaded, "models.0.context_length").Int(), writtenIn(got.Lines).prompt
-		t.Logf("the prompt has %d tokens, and the window %d", tokens, window)
-		if tokens <= noteTokens || window <= defaultWindow {
-			t.Errorf("want a prompt of more than %d tokens, in a window of more than %d; %s has loaded %s", noteTokens, defaultWindow, got.Node, loaded)
-		}
 	})
 }
 

@@ -69,8 +69,8 @@ check('response, streaming', async () => {
   }
   equalPieces(pieces, chatText)
   assert.equal(types[0], 'response.created')
-  assert.equal(types.filter((type) => type === 'response.completed').length, 1)
-  assert.equal(types.at(-1), 'response.completed')
+  assert.equal(types.filter((type) => type === 'response.incomplete').length, 1, 'want one end, at the token limit')
+  assert.equal(types.at(-1), 'response.incomplete')
 })
 
 check('embeddings', async () => {

@@ -72,11 +72,6 @@ def comparable(value: object) -> object:
     return value
 
 
-def without_context_length(model: BaseModel) -> object:
-    """Return an entry of /v1/models without the field that a cluster adds to Ollama's."""
-    return model.model_dump(mode="json", exclude_unset=True, warnings=False, exclude={"context_length"})
-
-
 def varies(field: str) -> bool:
     return field in VARYING or field.endswith(("_duration", "token/s"))
 

@@ -2,7 +2,7 @@
 
 import anthropic
 
-from checks import CITY, KEY, MODELS, QUESTION, TOKENS, URL, WEATHER, WEATHER_QUESTION, check, ollama_check, refusal, without_context_length
+from checks import CITY, KEY, MODELS, QUESTION, TOKENS, URL, WEATHER, WEATHER_QUESTION, check, ollama_check, refusal
 
 GREEDY = {"temperature": 0}
 TOOLS = [{"name": WEATHER["name"], "description": WEATHER["description"], "input_schema": CITY}]
@@ -14,7 +14,7 @@ client = anthropic.Anthropic(base_url=URL, api_key=KEY, max_retries=0)
 def list_models() -> object:
     models = sorted(client.models.list(), key=lambda model: model.id)
     assert [model.id for model in models] == MODELS, models
-    return [without_context_length(model) for model in models]
+    return models
 
 
 @check

@@ -18,7 +18,6 @@ from checks import (
     check,
     ollama_check,
     refusal,
-    without_context_length,
 )
 
 client = openai.OpenAI(base_url=f"{URL}/v1", api_key=KEY, max_retries=0)
@@ -29,7 +28,7 @@ def list_models() -> object:
     models = sorted(client.models.list(), key=lambda model: model.id)
     assert [model.id for model in models] == MODELS, models
     one = client.models.retrieve("chat")
-    return [without_context_length(model) for model in [*models, one]], one.id
+    return models, one, one.id
 
 
 @check

@@ -30,7 +30,7 @@ type twoNodes struct {
 func TestAPCWorksBesideALinuxNode(t *testing.T) {
 	pc := newPC(t)
 	c := &twoNodes{pc: pc, nas: newNAS(t, pc)}
-	pc.background(t, "OLLAMA_CONTEXT_LENGTH=512", "OLLAMA_NUM_PARALLEL=2", ollamaExe, "serve")
+	pc.background(t, "OLLAMA_NUM_PARALLEL=2", ollamaExe, "serve")
 	pc.await(t, ollamaURL+"/api/tags")
 	// With standby, a KV cache is saved even if it gains less than a second. The gain must still exceed the time of the save.
 	pc.write(t, downloads+`\config.yaml`, mirrorSettings+"  check_every: 2s\nprompt_cache: {standby: true}\n")
@@ -46,7 +46,7 @@ func TestAPCWorksBesideALinuxNode(t *testing.T) {
 		{"pull", c.pull},
 		{"status, doctor, report and selftest", c.diagnose},
 		{"repair", c.repair},
-		{"a long prompt and slots", c.growWindow},
+		{"a long prompt", c.readLongPrompt},
 		{"KV cache", c.restoreCache},
 		{"reranking", c.rerank},
 		{"restart", c.restart},
@@ -150,18 +150,11 @@ func (c *twoNodes) repair(t *testing.T) {
 var longChat = fmt.Sprintf(`{"model":"noise","stream":false,"options":{"num_predict":8,"temperature":0},"messages":[{"role":"user","content":%q}]}`,
 	strings.Repeat("Leaves float. ", 215))
 
-func (c *twoNodes) growWindow(t *testing.T) {
+func (c *twoNodes) readLongPrompt(t *testing.T) {
 	got := c.pc.post(nodeURL+"/api/chat", longChat)
 	if tokens := gjson.Get(got.body, "prompt_eval_count").Int(); tokens < 3000 {
-		t.Errorf("the model has read %d tokens, want all 3,000 although Ollama's window has 512: %+v", tokens, got)
+		t.Errorf("the model has read %d tokens, want all 3,000: %+v", tokens, got)
 	}
-
-	// Only the command line of Ollama's runner tells how many requests it serves at once.
-	eventually(t, "the node knows that Ollama has two slots", func() bool {
-		node := c.nas.viewOf(pcName)
-		model, _ := node.Model("noise:latest")
-		return model.Slots == 2
-	})
 }
 
 func (c *twoNodes) restoreCache(t *testing.T) {
