@@ -43,8 +43,11 @@ func (v *visit) needsList() bool {
 	defer v.e.mu.Unlock()
 
 	// To share a window that another program has just unloaded would be to load it.
-	mayShareOldWindow := v.namesSmallerWindow() && v.e.state.Status(keyOf(v.held), time.Now()).IsSettled
-	return v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin() || mayShareOldWindow
+	status := v.e.state.Status(keyOf(v.held), time.Now())
+	mayShareOldWindow := v.namesSmallerWindow() && status.IsSettled
+	// A window can be shared only if the list is newer than its load.
+	mayShareNewWindow := v.Request.NumCtx > 0 && !status.IsCurrent
+	return v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin() || mayShareOldWindow || mayShareNewWindow
 }
 
 // refreshBeforeCall reads the engine's lists again. Ollama lists nothing while it loads a model with MLX, and that must not hold up a call
