@@ -210,7 +210,8 @@ func anthropicMessage(m message, id string) []object {
 
 func responsesItems(m message, id string) (items []object) {
 	if m.thought != "" {
-		items = append(items, object{"type": "reasoning", "summary": []object{}, "encrypted_content": m.thought})
+		summary := []object{{"type": "summary_text", "text": m.thought}}
+		items = append(items, object{"type": "reasoning", "summary": summary, "encrypted_content": m.thought})
 	}
 
 	switch m.role {
