@@ -39,6 +39,14 @@ var windowFacts = []fact{
 		o.succeed("/api/chat", chat(limited, "x").with(withTools))
 		o.wantWindow(limited, limitedContext)
 	}},
+	{"/api/show tells a window that is fixed", since041, machine{vramMiB: 8192, contextLength: 2048}, func(t *testing.T, o *ollama) {
+		o.wantShownWindow(tiny, 2048)
+	}},
+	{"/api/show tells no window that is fitted", since041, machine{vramMiB: 8192}, func(t *testing.T, o *ollama) {
+		o.succeed("/api/chat", chat(tiny, "x"))
+		o.wantShownWindow(tiny, 0)
+		o.wantShownWindow(limited, limitedContext)
+	}},
 	{"the default window is 4096", before041, machine{vramMiB: 12288}, func(t *testing.T, o *ollama) {
 		o.succeed("/api/chat", chat(large, "x").with(withTools))
 		o.wantWindow(large, 4096)
@@ -128,5 +136,12 @@ func (o *ollama) wantLoads(when string, want int) {
 	o.t.Helper()
 	if got := o.loads(); got != want {
 		o.t.Errorf("%s: got %d loads, want %d", when, got, want)
+	}
+}
+
+func (o *ollama) wantShownWindow(model string, want int64) {
+	o.t.Helper()
+	if got := o.succeed("/api/show", object{"model": model}).get("serving_context_length").Int(); got != want {
+		o.t.Errorf("/api/show gives %s the window %d, want %d", model, got, want)
 	}
 }

@@ -19,7 +19,7 @@ const (
 // contextLength returns the context length that a request asks for. If isFitted, that is only the
 // least, and a load takes the largest window that fits.
 func (s *Server) contextLength(m Model, req *request) (tokens int, isFitted bool) {
-	tokens = cmp.Or(max(int(req.Options.NumCtx), 0), m.NumCtx, int(s.newContext.Load()), s.cfg.Context)
+	tokens = cmp.Or(max(int(req.Options.NumCtx), 0), s.ownersContext(m))
 	if tokens == 0 {
 		tokens = leastContext
 		isFitted = s.cfg.GPU != nil && s.isCurrentOllama()
@@ -28,6 +28,11 @@ func (s *Server) contextLength(m Model, req *request) (tokens int, isFitted bool
 		tokens = leastContextWithTools
 	}
 	return min(tokens, m.ContextLength), isFitted
+}
+
+// ownersContext returns the context length that the Modelfile or the environment names, or 0.
+func (s *Server) ownersContext(m Model) int {
+	return cmp.Or(m.NumCtx, int(s.newContext.Load()), s.cfg.Context)
 }
 
 // SetContext replaces Config.Context, as a new OLLAMA_CONTEXT_LENGTH does.

@@ -24,8 +24,6 @@ const (
 	smallWindow = 16384
 	// muchVRAM is the least gain of free VRAM that is worth a rescue, in bytes.
 	muchVRAM = 1 << 30
-	// unusedVRAM is more than Ollama leaves free on a GPU when memory limits a window.
-	unusedVRAM = 3 << 30
 	// unloadTimeout bounds the wait for unloads, which another program's response can delay.
 	unloadTimeout = 10 * time.Second
 )
@@ -55,10 +53,7 @@ func (r *room) mayHold(tokens int, wasCrowded bool, reading cluster.VRAMReading)
 	if hasFailedBefore {
 		return freeIn(reading) > r.freeAfterwards+muchVRAM
 	}
-
-	// If much VRAM has stayed free, the limit is the owner's OLLAMA_CONTEXT_LENGTH.
-	wasLimitedByMemory := r.leastFree <= unusedVRAM*int64(len(reading.GPUs))
-	return wasLimitedByMemory && (wasCrowded || freeIn(reading) > r.leastFree+muchVRAM)
+	return wasCrowded || freeIn(reading) > r.leastFree+muchVRAM
 }
 
 func freeIn(reading cluster.VRAMReading) (free int64) {
@@ -108,9 +103,9 @@ func (v *visit) mayBeRescued() bool {
 	if v.Length.IfTooLong != Rescue || !v.goesToMainOllama() || v.target.Engine.PredatesFitting() {
 		return false
 	}
-	isLeftToOllama := v.held.OwnContext == 0 && !v.Fields.Has(dialect.OwnContext|dialect.Truncation)
+	isLeftToOllama := !v.Fields.Has(dialect.OwnContext|dialect.Truncation)
 	isChat := v.generates() && hasLocalRunner(&v.held)
-	return isLeftToOllama && isChat && v.Length.Least < v.held.Trained()
+	return isLeftToOllama && isChat && v.Length.Least < v.held.Trained() && !v.details().hasFixedWindow
 }
 
 // beginRescue waits for other calls' preparations, one of which may be the same rescue, and then holds back all loads. It returns false if
