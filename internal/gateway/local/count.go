@@ -17,9 +17,9 @@ import (
 func (v *visit) measure() int {
 	fit := &v.report.Fit
 
-	// Only a load shows the window. It is made ahead of the prompt if the last window would not do.
-	mayExceedLast := v.Request.Tokens(dialect.BytesPerToken) >= cmp.Or(v.held.Context, cluster.UsualContext)
-	needsLoad := fit.Window == 0 && mayExceedLast && v.generates()
+	// Only a loaded model can count, and its last window says nothing about the next one.
+	mayBeTooLong := !v.surelyFits(cmp.Or(fit.Window, cluster.UsualContext))
+	needsLoad := (fit.Window == 0 || v.isLoadDue()) && v.generates() && mayBeTooLong
 	if needsLoad && v.mayPrepare() {
 		v.loadAhead()
 		fit.Window = v.knownWindow()
