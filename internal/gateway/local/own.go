@@ -43,7 +43,12 @@ func (own ownCall) object() rawjson.Value {
 func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duration) error {
 	// An earlier load whose connection broke may have succeeded.
 	e.refresh(ctx)
-	tokens := windowToKeep(e.main(), cluster.CanonicalModel(model))
+
+	// A runner that was loaded for another model with the same weights has that one's window.
+	tokens := 0
+	if _, isLoaded := e.main().LoadedModel(cluster.CanonicalModel(model)); isLoaded {
+		tokens = windowToKeep(e.main(), cluster.CanonicalModel(model))
+	}
 	return e.load(ctx, ownCall{model: model, forCluster: true}, tokens, keepAlive)
 }
 
