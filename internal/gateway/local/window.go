@@ -59,6 +59,7 @@ func (v *visit) shareWindow() {
 		return
 	}
 
+	v.call.PutsOff = v.Request.NumCtx
 	request := *v.Request
 	request.NumCtx = loaded.ContextLength
 	v.Request = &request

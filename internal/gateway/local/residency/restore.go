@@ -25,8 +25,9 @@ type Cause string
 
 // The causes.
 const (
-	ByDetour Cause = "a resumed job or an exploration request has evicted the model"
-	ByGuest  Cause = "a guest's request has reloaded the model"
+	ByDetour  Cause = "a resumed job or an exploration request has evicted the model"
+	ByGuest   Cause = "a guest's request has reloaded the model"
+	BySharing Cause = "a shared context window has put off a reload"
 )
 
 // pendingKeepAlive is a keep-alive that a runner should have.

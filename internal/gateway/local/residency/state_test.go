@@ -46,6 +46,19 @@ func (s *script) restores(mayLoad bool) Call {
 	return Call{}
 }
 
+func TestAPinOutlastsOnlyTheReloadThatSharingHasPutOff(t *testing.T) {
+	for numCtx, want := range map[int]time.Duration{2048: Forever, 8192: 0} {
+		s := newScript()
+		s.list("a", DefaultKeepAlive)
+		s.serve(&Call{Key: "a", KeepAlive: Forever, PutsOff: 2048})
+		s.serve(&Call{Key: "a", NumCtx: numCtx, MayReload: true})
+
+		if got := s.Status("a", s.now).PendingKeepAlive; got != want {
+			t.Errorf("after a reload for %d tokens: got the pending keep-alive %v, want %v", numCtx, got, want)
+		}
+	}
+}
+
 func TestAPinThatADetourHasEvictedReturnsExceptAfterARestartAStopOrAReservation(t *testing.T) {
 	for name, tc := range map[string]struct {
 		isDetour  bool
