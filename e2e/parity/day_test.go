@@ -20,6 +20,7 @@ type day struct {
 	excuses
 
 	isRepeatable bool // it is played again if it is spoiled, which an example is not
+	hasCounts    bool // Ollama knows _count_only, as it does from 0.41 on
 
 	alone, behind *ollama // behind is the node's
 	node, entry   *node   // they may be the same
@@ -46,6 +47,7 @@ func beginDay(t *testing.T, s setup) *day {
 	}
 	d.alone.serve(s.settings)
 	d.behind.serve(s.settings)
+	d.hasCounts = !strings.Contains(call(http.MethodGet, d.alone.url+"/api/version", "").text, `"0.40.`)
 	d.node = newNode(t, s, d.behind)
 	d.node.serve()
 	d.entry = d.node
@@ -93,7 +95,8 @@ type outcome struct {
 	counted int    // the longest text that Ollama had tokenized
 	last    record // the runner's last record, which has its window
 
-	wasPaused bool
+	wasPaused     bool
+	metOtherModel bool // it has overlapped with a request for one
 }
 
 func (o *outcome) add(records []record) {

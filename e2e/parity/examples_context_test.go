@@ -84,6 +84,22 @@ func asksWith(numCtx, keepAlive any, tokens int) turn {
 	return turn{client: c, number: 1, kind: question, style: prose, tokens: tokens}
 }
 
+func ownersWindowBesideIdleModel(t *testing.T) {
+	beginDay(t, setup{settings: settings{"OLLAMA_CONTEXT_LENGTH=4096"}}).follow(
+		load{model: qwen, keepAlive: "1h"},
+		asksWith(nil, nil, 6000),
+	)
+}
+
+// A log has far more tokens than words, and about as many as bytes. One model has a window of its own.
+func firstPromptTooLong(t *testing.T) {
+	d := beginDay(t, setup{room: 8192})
+	for _, model := range []string{coder, plain} {
+		c := &client{name: "a client", route: chatCompletionsRoute, model: model}
+		d.follow(turn{client: c, number: 1, kind: longResponse, style: styles[len(styles)-1], tokens: 9000})
+	}
+}
+
 func mixedWindows(t *testing.T) {
 	d := beginDay(t, usualSetup)
 	for _, numCtx := range []int{16384, 2048, 8192, 4096, 16384} {

@@ -20,6 +20,8 @@ func TestExamples(t *testing.T) {
 		"a model is shown with Ollama's own lengths":                            shownLengths,
 		"a prompt that no window holds reloads nothing in a loop":               promptThatNeverFits,
 		"a prompt that exactly fills the window ends as with Ollama alone":      promptFillsWindow,
+		"nothing is unloaded for a window that the owner has set":               ownersWindowBesideIdleModel,
+		"the truncation of a model's first prompt is reported":                  firstPromptTooLong,
 		"a refused photo does not count as a crash":                             refusedPhoto,
 		"mixed values of num_ctx share one load":                                mixedWindows,
 		"a pin outlasts the load that a shared window has put off":              pinInSharedWindow,

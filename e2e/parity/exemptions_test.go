@@ -8,6 +8,10 @@ var (
 		"The node draws a seed for a request without one, so that a failover can repeat it.")
 	limitGrowsWithWindow = exemption.New("requests/limit-grows-with-window",
 		"Ollama's own limit on output tokens depends on the context window, which a rescue or sharing has changed.")
+	truncationUnchecked = exemption.New("requests/truncation-unchecked",
+		"Ollama counts neither completions nor images, and a check must cost no load, so such a truncation may lack its header.")
+	imagesOverestimated = exemption.New("requests/images-overestimated",
+		"Ollama alone truncates by an estimate of the images, but reads the whole prompt when the node checks its length.")
 	keepAliveLines = exemption.New("requests/keep-alive-lines",
 		"The node sends keep-alives before a slow response.")
 	fieldsLostByPause = exemption.New("requests/fields-lost-by-pause",
@@ -36,8 +40,10 @@ var (
 		"The node makes a load that a shared window has spared in an earlier step.")
 )
 
-// These excuse other keep-alives and more loads.
+// These excuse other models, keep-alives and loads.
 var (
+	temporaryName = exemption.New("requests/temporary-name",
+		"To read a model's manifest from a container, the node gives the model a second name for a moment.")
 	cancelledBeforeArrival = exemption.New("requests/cancelled-before-arrival",
 		"A request whose client leaves may never reach Ollama with its keep-alive.")
 	loadsToResume = exemption.New("requests/loads-to-resume",

@@ -63,6 +63,7 @@ func (m *overlapRun) checkPair(p *pair) {
 	alone.add(own(m.logOfAlone))
 	ours.add(own(m.log))
 	ours.wasPaused = m.listed(p.id).Get("pauses").Int() > 0
+	ours.metOtherModel = len(m.requestsFor()) > 1
 	m.skew = max(m.skew, alone.ended.Sub(ours.ended).Abs())
 	if *verbose {
 		m.t.Logf("%s\nalone: %s: %.200s\nnode:  %s", p.name, &alone, alone.text, &ours)

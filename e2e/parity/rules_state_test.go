@@ -233,7 +233,8 @@ func (d *day) checkModelList() {
 	if !within(patience, func() bool { got = modelsOf(d.entry.process); return slices.Equal(got, want) }) {
 		d.broke(otherList, "only alone %v; only through the node %v", without(want, got), without(got, want))
 	}
-	if got = modelsOf(d.behind.process); !slices.Equal(got, want) {
+	ollamaAgrees := func() bool { got = modelsOf(d.behind.process); return slices.Equal(got, want) }
+	if !ollamaAgrees() && !d.excused(temporaryName, d.setup.container && within(patience, ollamaAgrees)) {
 		d.broke(otherList, "the node's Ollama lacks %v, and has %v", without(want, got), without(got, want))
 	}
 }

@@ -71,6 +71,10 @@ func (d *day) checkWindow(r request, alone, ours outcome) {
 func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 	read, readAlone := ours.read(), alone.read()
 	mustBeSame := r.isReadWhole(alone) || r.numCtx != nil || read.Window == readAlone.Window
+	if mustBeSame && r.imageRoom > 0 && len(read.Text) > len(readAlone.Text) {
+		mustBeSame = !d.excused(imagesOverestimated, !r.isReadWhole(alone) && r.hasAllMarkers(ours))
+	}
+
 	if alone.status == http.StatusOK {
 		d.checkSampling(readAlone, read)
 	}
@@ -96,9 +100,16 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 	case whole:
 	case c.truncate == false:
 		d.broke(truncatedThoughForbidden, "%s", &ours)
-	case !saysTruncated:
+	case !saysTruncated && !d.excused(truncationUnchecked, !d.canCheck(r, ours)):
 		d.broke(truncatedSilently, "of %d tokens: %s", length, &ours)
 	}
+}
+
+// canCheck reports whether Ollama can tell the node that a prompt is too long, without another load.
+func (d *day) canCheck(r request, ours outcome) bool {
+	keepsModel := r.keepAlive != 0 && (r.keepAlive != nil || d.settings.get("OLLAMA_KEEP_ALIVE") != "0")
+	canCount := r.route != completionsRoute && r.imageRoom == 0 && !ours.metOtherModel && d.hasCounts
+	return keepsModel && (strings.HasPrefix(r.route, "/api/") || canCount)
 }
 
 // decidesResponse returns the words of a prompt on which the scripted response depends.
