@@ -103,7 +103,7 @@ func (v *visit) mayBeRescued() bool {
 	if v.Length.IfTooLong != Rescue || !v.goesToMainOllama() || v.target.Engine.PredatesFitting() {
 		return false
 	}
-	isLeftToOllama := !v.Fields.Has(dialect.OwnContext|dialect.Truncation)
+	isLeftToOllama := !v.Fields.Has(dialect.OwnContext | dialect.Truncation)
 	isChat := v.generates() && hasLocalRunner(&v.held)
 	return isLeftToOllama && isChat && v.Length.Least < v.held.Trained() && !v.details().hasFixedWindow
 }
