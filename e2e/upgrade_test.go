@@ -36,6 +36,13 @@ func newUpgrade(t *testing.T, program string) (u *upgrade, a, b, c *member) {
 	c = tuned(t, "c", settings, "-model", "m", "-slots", "16", "-token-gap", "10ms")
 	a.executable, b.executable, c.executable = program, program, program
 	u = &upgrade{t: t, nodes: form(t, a, b, c), prompts: clienttest.Mixed(len(clienttest.Routes)*3, "m", 40)[len(clienttest.Routes):]}
+
+	// The previous release does not know that a response on this route is "incomplete" at its limit, so these have none.
+	for i, p := range u.prompts {
+		if p.Path == "/v1/responses" {
+			u.prompts[i].Body = strings.Replace(p.Body, `,"max_output_tokens":40`, "", 1)
+		}
+	}
 	u.want = told(t, u.prompts)
 	u.nodes.warm(t, "m", b, c)
 	return u, a, b, c
