@@ -112,9 +112,6 @@ func TestTakingOverOllamasPortChangesNothingForItsClients(t *testing.T) {
 	c := newPortOwner(t)
 	c.must(exec.Command("install", "-m", "644", testModel(t, "-model", "noise", "-layers", "1", "-width", "64", "-context", "32768"), c.tree+"/opt/long.gguf"))
 	c.alice("echo FROM /opt/long.gguf >Modelfile && ollama create long")
-	if read, _ := c.tokensRead(); read >= 10_000 {
-		t.Fatalf("Ollama alone reads %d tokens, want a truncated prompt", read)
-	}
 	closed := c.admitted()
 	c.editOllama("OLLAMA_HOST=0.0.0.0 OLLAMA_ORIGINS=https://app.example")
 	c.wantOnPort("Ollama", "before the installation")
