@@ -70,7 +70,8 @@ func (m *memory) plan(c *call, loaded []sched.Runner) layout {
 
 // planShared returns the least layout with shared slots, and whether Ollama would choose it.
 func (m *memory) planShared(c *call, loaded []sched.Runner) (layout, bool) {
-	if m.slots > 0 || !c.mayShare || c.model.Embedding || m.gpu.isAbsent() {
+	isLeftToOllama := m.slots == 0 && c.mayShare
+	if !isLeftToOllama || c.model.Embedding || m.gpu.isAbsent() {
 		return layout{}, false
 	}
 

@@ -90,7 +90,8 @@ func (s *Server) v1Responses(ex *exchange) {
 // serveAgent answers a request of /v1/messages or /v1/responses, which forbid truncation from Ollama 0.41 on.
 func (s *Server) serveAgent(ex *exchange, chat *request) {
 	if !s.isCurrentOllama() {
-		chat.Truncate, chat.Shift = nil, nil
+		chat.Truncate = nil
+		chat.Shift = nil
 	}
 	s.servePrompt(ex, chat)
 }

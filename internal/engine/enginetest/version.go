@@ -27,5 +27,6 @@ func (s *Server) SetVersion(version string) {
 func (s *Server) isCurrentOllama() bool {
 	var major, minor int
 	_, err := fmt.Sscanf(*s.version.Load(), "%d.%d", &major, &minor)
-	return s.cfg.Kind == KindOllama && err == nil && (major > 0 || minor >= 41)
+	isCurrent := major > 0 || minor >= 41
+	return s.cfg.Kind == KindOllama && err == nil && isCurrent
 }
