@@ -85,7 +85,6 @@ func TestGemma4WithItsDraftGeneratesTheSameTextAfterARestore(t *testing.T) {
 		"model":       "m",
 		"files":       map[string]string{"model.gguf": uploadBlob(t, a.url, toyOf(t, tinymodel.Gemma4, 4))},
 		"draft_files": map[string]string{"draft.gguf": draft},
-		"parameters":  map[string]any{"draft_num_predict": 3},
 	})
 
 	chat := newLongChat(t, 1, 3800)

@@ -123,7 +123,7 @@ var (
 	layersParameter  = regexp.MustCompile(`(?m)^num_gpu +\d`) // -1 leaves the choice to llama.cpp
 	runnerParameter  = regexp.MustCompile(`(?m)^(num_batch|num_gpu|main_gpu|use_mmap|num_thread|draft_num_predict) .*`)
 	loadingParameter = regexp.MustCompile(`(?m)^(num_gpu|main_gpu|use_mmap|num_thread) +(-?\d+|true|false)\r?$`)
-	draftParameter   = regexp.MustCompile(`(?m)^draft_num_predict +(\d+)`)
+	draftOffLine     = regexp.MustCompile(`(?m)^draft_num_predict +0\r?$`)
 	draftLine        = regexp.MustCompile(`(?m)^DRAFT .*sha256-[0-9a-f]{64}\r?$`)
 	// fileLine matches the files in a Modelfile. The first one has the weights.
 	fileLine = regexp.MustCompile(`(?m)^(?:FROM|ADAPTER|DRAFT) (.*sha256-([0-9a-f]{12})[0-9a-f]{52})\r?$`)
@@ -223,10 +223,11 @@ func mayHaveSeed(props gjson.Result) bool {
 func footprintOf(body []byte) *cluster.Footprint {
 	shown := gguf.Shown{
 		Info:          gjson.GetBytes(body, "model_info"),
+		DraftTokens:   gguf.UsualDraftTokens,
 		HasDraftModel: draftLine.MatchString(gjson.GetBytes(body, "modelfile").Str),
 	}
-	if tokens := draftParameter.FindStringSubmatch(gjson.GetBytes(body, "parameters").Str); tokens != nil {
-		shown.DraftTokens = gjson.Parse(tokens[1]).Int()
+	if draftOffLine.MatchString(gjson.GetBytes(body, "parameters").Str) {
+		shown.DraftTokens = 0
 	}
 	return gguf.OfInfo(shown)
 }

@@ -14,8 +14,6 @@ import (
 const (
 	maxLayers   = 1 << 12
 	maxElements = 1 << 30 // in the KV cache for one token, or in the recurrent state of one layer
-	// maxDraftTokens is more than draft_num_predict is ever set to.
-	maxDraftTokens = 64
 
 	// These are the bytes of an element of the KV cache in f16, and of the recurrent state.
 	elementSize      = 2
@@ -34,7 +32,7 @@ func (m *metadata) addCache(sum *cluster.Footprint, draftTokens int64) error {
 	copies := int64(1)
 	if mtpLayers > 0 && draftTokens > 0 {
 		sum.Draft = cmp.Or(sum.Draft, cluster.DraftMTP)
-		copies += min(draftTokens, maxDraftTokens)
+		copies += draftTokens
 	} else {
 		layers = layers[:len(layers)-mtpLayers]
 	}

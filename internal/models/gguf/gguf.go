@@ -82,21 +82,27 @@ func addFile(sum *cluster.Footprint, b manifest.Blob, from files, draftTokens in
 	return h.addCache(sum, draftTokens)
 }
 
-// draftTokensOf returns a model's parameter draft_num_predict, or 0 if it cannot be read.
+// UsualDraftTokens is how many tokens Ollama drafts with a model's layers for multi-token prediction,
+// unless the model's parameter draft_num_predict is 0.
+const UsualDraftTokens = 4
+
+// draftTokensOf returns how many tokens Ollama drafts if the model has the layers for that.
 func draftTokensOf(m manifest.Manifest, from files) int64 {
 	for _, b := range m.Blobs {
 		if blobKind(b) == "params" {
 			text, _ := bounded.ReadFile(from.path(b.Digest), maxParameters)
-			return gjson.GetBytes(text, "draft_num_predict").Int()
+			if gjson.GetBytes(text, "draft_num_predict").Raw == "0" {
+				return 0
+			}
 		}
 	}
-	return 0
+	return UsualDraftTokens
 }
 
 // Shown is what Ollama's /api/show says about a model's memory.
 type Shown struct {
 	Info          gjson.Result // its "model_info"
-	DraftTokens   int64        // the parameter draft_num_predict
+	DraftTokens   int64        // 0 if drafting is turned off
 	HasDraftModel bool
 }
 
