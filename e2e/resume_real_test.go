@@ -139,12 +139,12 @@ func TestStreamsOfARealEngineAreResumedWhenItsRunnerDies(t *testing.T) {
 	all.report(t, "a real Ollama's runner killed")
 	by, n := resumes(t, c[0])
 	t.Logf("resumes: %v", by)
-	if n < r.mustBeResumed() || by[`broke="error",method="raw"`] == 0 || by[`broke="truncated",method="raw"`] == 0 {
+	if n < r.mustBeResumed() || by[`broke="error",method="raw"`] == 0 || by[`broke="error",method="prefill"`] == 0 {
 		t.Errorf("of %d streams of all dialects %d went on", r.mustBeResumed(), n)
 	}
 }
 
-// alteringProxy is a proxy before an Ollama that changes one byte in some of the raw prompts.
+// alteringProxy is a proxy before an Ollama that changes one byte in some of the prompts that it continues.
 type alteringProxy struct {
 	*httptest.Server
 	raw, altered  atomic.Int64
@@ -167,7 +167,8 @@ func newAlteringProxy(t *testing.T, engine, before, after string) *alteringProxy
 		}
 		// A response that returns a context is continued through an empty template, and not in raw mode.
 		isRendered := gjson.GetBytes(body, "raw").Bool() || gjson.GetBytes(body, "template").Str != ""
-		if r.URL.Path == "/api/generate" && isRendered {
+		isPrefilled := strings.HasPrefix(r.URL.Path, "/v1/") && bytes.Contains(body, []byte(`"role":"assistant"`))
+		if r.URL.Path == "/api/generate" && isRendered || isPrefilled {
 			alters := bytes.Contains(body, []byte(p.before))
 			body = bytes.Replace(body, []byte(p.before), []byte(p.after), 1)
 			if gjson.GetBytes(body, "stream").Bool() { // the other requests only count tokens

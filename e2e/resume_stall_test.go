@@ -45,7 +45,7 @@ func TestFiguresOfFrozenEngines(t *testing.T) {
 		t.Errorf("a stream went on only after %v", longest)
 	}
 	by, n := resumes(t, entry)
-	if by[`broke="frozen",method="raw"`] != n || n == 0 {
+	if by[`broke="frozen",method="raw"`]+by[`broke="frozen",method="prefill"`] != n || n == 0 {
 		t.Errorf("how streams went on is counted as %v", by)
 	}
 }

@@ -103,7 +103,10 @@ const resumePause = 4*tokenTime + atOnce
 // resumes returns how many responses a node has resumed for this reason. It fails the test if the node counts others.
 func resumes(t *testing.T, n *clustertest.Node, broke string) int {
 	t.Helper()
-	count := n.Metric(`ollamamax_resumes_total{broke="` + broke + `",method="raw"}`)
+	by := func(method string) float64 {
+		return n.Metric(`ollamamax_resumes_total{broke="` + broke + `",method="` + method + `"}`)
+	}
+	count := by("raw") + by("prefill")
 	if all := n.Metric("ollamamax_resumes_total"); all != count {
 		t.Errorf("%s has resumed %v responses, and only %v as %s", n.Name, all, count, broke)
 	}

@@ -109,11 +109,12 @@ func (r *request) options(more ...rawjson.Field) rawjson.Field {
 func (r *request) ownOptions() []byte {
 	var members [][]byte
 	for key, options := range r.Object.Members {
-		switch {
-		case !key.Matches("options"):
-		case !options.IsObject():
+		if !key.Matches("options") {
+			continue
+		}
+		if !options.IsObject() {
 			members = nil
-		case !options.IsEmpty():
+		} else if !options.IsEmpty() {
 			members = append(members, options[1:len(options)-1])
 		}
 	}
