@@ -87,7 +87,7 @@ func runDoctor(cmd *cobra.Command, f *clientFlags) error {
 	return nil
 }
 
-// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines, settings, concurrency, and models that lack replicas.
+// withFurtherChecks adds the findings about OLLAMA_HOST, unused engines, settings, and models that lack replicas.
 func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, status api.Status, findings []doctor.Finding) []doctor.Finding {
 	findings = append(findings, examineEngines(ctx, c, status, f.onThisMachine())...)
 	if f.onThisMachine() {
@@ -98,11 +98,6 @@ func withFurtherChecks(ctx context.Context, f *clientFlags, c *api.Client, statu
 	var settings api.ClusterConfig
 	_ = c.Get(ctx, clusterConfigPath, &settings)
 	findings = append(findings, doctor.WarnOfSettings(settings.Conflicts)...)
-
-	// Without a history, only a suggestion is missing.
-	var history api.History
-	_ = c.Get(ctx, fmt.Sprintf("/api/v1/history?since=%s&limit=%d", doctor.HistoryPeriod, doctor.HistoryLimit), &history)
-	findings = append(findings, doctor.SuggestParallel(status.Nodes, history.Entries)...)
 
 	// The list of models is also needed only for warnings and suggestions.
 	var list api.Models

@@ -64,8 +64,16 @@ type Engine struct {
 	// NoCopies says why models cannot be copied between the engine and its node. It is nil if they can. Such an engine still serves
 	// prompts, and pulls models by itself.
 	NoCopies *Obstacle `json:"no_copies,omitempty"`
+	// HasGauges says that the engine tells its node how many requests run and wait, as Ollama does from 0.41 on.
+	HasGauges bool `json:"has_gauges,omitempty"`
 	// Restarts grows whenever the engine may have restarted, however quickly. Only its own node knows it.
 	Restarts int64 `json:"-"`
+}
+
+// Gauges are the numbers of an engine's requests at one moment, for all of its models and clients.
+type Gauges struct {
+	Running int // also those whose prompt is being tokenized
+	Waiting int // for a load, a slot, or room in the KV cache
 }
 
 // Obstacle says why something cannot work on a machine, and what its owner can change.

@@ -45,11 +45,13 @@ type LoadOptions struct {
 	Tokens      int    // the context window of each slot
 	Slots       int    // 0 means one
 	KVCacheType string // as in OLLAMA_KV_CACHE_TYPE; "" means f16
+	// SharedCache says that all slots share one KV cache of Tokens.
+	SharedCache bool
 	// Batch is the number of tokens that are computed at once. 0 means usualBatch.
 	Batch int
 }
 
-// usualBatch is the batch size that Ollama takes whenever VRAM is short, so it decides whether a model fits.
+// usualBatch is llama.cpp's default batch size.
 const usualBatch = 512
 
 // Estimate is the memory that a load takes, in bytes.
@@ -70,26 +72,30 @@ func (f *Footprint) Estimate(o LoadOptions) Estimate {
 
 	// Another node may report any figures, so the arithmetic uses floats, which do not overflow.
 	slots := float64(max(o.Slots, 1))
+	caches, slotsPerCache := slots, 1
+	if o.SharedCache {
+		caches, slotsPerCache = 1, max(o.Slots, 1)
+	}
+
 	batch := cmp.Or(o.Batch, usualBatch)
 	sliding := o.Tokens
 	if f.PerLaterToken > 0 {
-		sliding = slidingCells(f.SlidingWindow, o.Tokens, batch)
+		sliding = slidingCells(f.SlidingWindow, o.Tokens, batch, slotsPerCache)
 	}
 	kvCache := float64(sliding)*float64(f.PerToken) + float64(o.Tokens-sliding)*float64(f.PerLaterToken)
-	perSlot := kvCache*sizeBesideF16(o.KVCacheType) + float64(f.RecurrentState)
 
 	return Estimate{
 		Weights: boundedBytes(float64(f.Weights) - float64(f.InRAM)),
-		Cache:   boundedBytes(slots * perSlot),
+		Cache:   boundedBytes(caches*kvCache*sizeBesideF16(o.KVCacheType) + slots*float64(f.RecurrentState)),
 		Compute: boundedBytes(f.computeBuffers(o.Tokens, batch)),
 	}
 }
 
-// slidingCells returns how many tokens a layer with a sliding window keeps: that window and a batch. If the window's length is unknown,
-// that of Gemma stands in.
-func slidingCells(window, tokens, batch int) int {
+// slidingCells returns how many tokens a layer with a sliding window keeps: that window for each slot of the cache, and a batch. If the
+// window's length is unknown, that of Gemma stands in.
+func slidingCells(window, tokens, batch, slots int) int {
 	const usualWindow = 1024
-	return min(tokens, cmp.Or(BoundedTokens(window), usualWindow)+batch)
+	return min(tokens, slots*cmp.Or(BoundedTokens(window), usualWindow)+batch)
 }
 
 // sizeBesideF16 returns the size of a KV cache's type, divided by that of f16.

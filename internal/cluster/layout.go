@@ -37,7 +37,7 @@ type Layer struct {
 // Memory returns the bytes that the layer's weights and cache need with a context window.
 func (l Layer) Memory(tokens int) int64 {
 	if l.SlidingWindow > 0 {
-		tokens = slidingCells(l.SlidingWindow, tokens, usualBatch)
+		tokens = slidingCells(l.SlidingWindow, tokens, usualBatch, 1)
 	}
 	alone := Footprint{Weights: l.Weights, PerToken: l.PerToken, RecurrentState: l.RecurrentState}
 	estimate := alone.Estimate(LoadOptions{Tokens: tokens})

@@ -11,7 +11,7 @@ import (
 )
 
 // If a mixture of experts does not fit into VRAM, llama.cpp keeps experts in RAM, and copies them to the GPU for each batch of a prompt.
-// Larger batches need fewer copies, but Ollama takes its larger ones only for a model that fits easily. The node does not set num_batch
+// Larger batches need fewer copies, but Ollama's are at most 1,024 tokens. The node does not set num_batch
 // itself: the gain depends on the hardware, and each request that bypasses the node would reload the model.
 
 const (
@@ -43,7 +43,7 @@ func suggestLargerBatch(n *cluster.Node, nodes []*cluster.Node) []Finding {
 		return nil
 	}
 
-	what := fmt.Sprintf("the experts of %s do not fit into %s of VRAM, so a larger batch would probably process long prompts much faster",
+	what := fmt.Sprintf("the experts of %s do not fit into %s of VRAM, so a larger batch would probably process long prompts faster",
 		strings.Join(names, ", "), nominalSize(n.VRAM().Total))
 	intro := "To try that with a new tag, which shares the model's files, run this " + whereToType(n) + ":"
 	const trade = "A new tag generates a little more slowly, and its responses may differ slightly. " +

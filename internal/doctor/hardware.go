@@ -44,8 +44,8 @@ func diagnoseHardware(n *cluster.Node, faults []cluster.Incident, add, warn addF
 
 const (
 	howToFitIntoVRAM = "To fit it into VRAM, choose a smaller model or quantization, " +
-		"lower the context length (OLLAMA_CONTEXT_LENGTH or num_ctx) " +
-		"or OLLAMA_NUM_PARALLEL, or stop other programs that use the GPU. Also check that num_gpu does not limit the offloaded layers"
+		"lower the context length (OLLAMA_CONTEXT_LENGTH or num_ctx), " +
+		"or stop other programs that use the GPU. Also check that num_gpu does not limit the offloaded layers"
 	howToStopPaging = "Close other programs that use the GPU, or lower the context length. Or start Ollama with " +
 		"LLAMA_ARG_FIT_TARGET=%d, so that it leaves those programs their VRAM and moves layers to the CPU, which is usually faster than paging"
 )

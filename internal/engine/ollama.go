@@ -123,15 +123,17 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 
 	// The routes depend only on the version, so a complete list of them is reused.
 	responses.routes = e.lastResponses.routes
+	responses.hasGauges = e.lastResponses.hasGauges
 	responses.allRoutes = e.lastResponses.allRoutes
 	if !responses.allRoutes || !sameVersion {
-		responses.routes, responses.allRoutes = e.extraRoutes(ctx, version)
+		e.probeRoutes(ctx, version, &responses)
 	}
 
 	next := &Status{Engine: e.kind().ready(), Models: e.ollamaModels(responses.tags, list), Loaded: e.ollamaLoaded(ps)}
 	next.Engine.Version = version
 	next.Engine.Routes = responses.routes
 	next.Engine.Emulated = e.emulatedRoutes(responses.routes)
+	next.Engine.HasGauges = responses.hasGauges
 	next.Engine.Restarts = restarts
 
 	// If there was no time to ask /api/show about all models, the next full probe must see a change, so that it asks about the rest.
@@ -150,12 +152,20 @@ func (e *Engine) probeOllama(ctx context.Context, full bool) (*Status, error) {
 // firstVersionWithSpeech is the version from which an Ollama is assumed to have /v1/audio/speech.
 var firstVersionWithSpeech = []int{0, 40, 8}
 
-// extraRoutes returns the routes that this Ollama has and others lack. An Ollama answers 405 to a GET on a route that it has. The result
-// is incomplete if it responds slowly, because clients' requests must not wait for this.
-func (e *Engine) extraRoutes(ctx context.Context, version string) (routes []string, complete bool) {
+// probeRoutes finds the routes that this Ollama has and others lack. The result is incomplete if it responds slowly, because clients'
+// requests must not wait for this.
+func (e *Engine) probeRoutes(ctx context.Context, version string, responses *probeResponses) {
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
+	_, err := e.readGauges(ctx)
+	responses.hasGauges = err == nil
+	responses.routes = e.extraRoutes(ctx, version)
+	responses.allRoutes = ctx.Err() == nil
+}
+
+// extraRoutes returns the extra routes for clients that an Ollama has. It answers 405 to a GET on such a route.
+func (e *Engine) extraRoutes(ctx context.Context, version string) (routes []string) {
 	// The parts of the version that cannot be parsed stay 0.
 	var major, minor, patch int
 	_, _ = fmt.Sscanf(version, "%d.%d.%d", &major, &minor, &patch)
@@ -168,7 +178,7 @@ func (e *Engine) extraRoutes(ctx context.Context, version string) (routes []stri
 			routes = append(routes, path)
 		}
 	}
-	return routes, ctx.Err() == nil
+	return routes
 }
 
 // emulatedRoutes returns the routes for reranking that an Ollama lacks, and that its node emulates. An added Ollama has none, because

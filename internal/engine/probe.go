@@ -55,6 +55,7 @@ type probeResponses struct {
 	version, tags, ps []byte        // the bodies of Ollama's /api/version, /api/tags and /api/ps
 	listed            []listedModel // the sorted /v1/models of other engines; nil if unknown
 	routes            []string      // the routes that were detected
+	hasGauges         bool          // an Ollama's /metrics has the gauges of its requests
 	allRoutes         bool          // there was time to ask an Ollama for all routes
 }
 

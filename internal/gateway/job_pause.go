@@ -48,7 +48,11 @@ func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, 
 
 	// The job is not paused while its model loads, because Ollama would give up the load. The engine's own list is checked too, since the
 	// scheduler may assume for some seconds that an unloaded model is still there.
-	if _, isListed := granted.RunnerOf(j.req.Key()); granted.Why.Loaded && isListed {
+	_, isListed := granted.RunnerOf(j.req.Key())
+	switch {
+	case !isListed:
+		j.pauser.offerAfterLoad(func() bool { return j.isLoadedOn(granted.ID()) })
+	case granted.Why.Loaded:
 		j.pauser.offer(repeatsPrompt, false)
 	}
 	a, failed := begin(ctx)
@@ -63,6 +67,16 @@ func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, 
 		a.pauser = j.pauser
 	}
 	return a, failed
+}
+
+// isLoadedOn reports whether an engine lists the job's model as loaded now.
+func (j *job) isLoadedOn(id cluster.EngineID) bool {
+	engine, isKnown := j.g.deps.View().Target(id)
+	if !isKnown {
+		return false
+	}
+	_, isLoaded := engine.RunnerOf(j.req.Key())
+	return isLoaded
 }
 
 func pausedAt(engine cluster.Target) *failure {
@@ -244,7 +258,7 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 
 	j.lackWindow = nil
 	j.x.progress.pauses.Add(1)
-	j.g.deps.Log.Info("paused a background job for a request of higher priority", "id", j.x.id, "on", paused.target.Name())
+	j.g.deps.Log.Info("paused a background job for other requests", "id", j.x.id, "on", paused.target.Name())
 }
 
 // noteFailedContinuation ends a continuation that has turned out wrong. The job goes back to the queue, and then starts over.

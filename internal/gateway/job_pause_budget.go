@@ -87,8 +87,10 @@ type pausable struct {
 	sent        time.Time
 	prefill     time.Duration // until the first token; 0 before it
 	cost        pauseCost
-	isOffered   bool // the job waits for the engine, so a pause is safe
-	isRequested bool // the scheduler wants the job to pause
+	isLoaded    func() bool // not nil while the job waits for a load, after which a pause is safe
+	isOffered   bool        // the job waits for the engine, so a pause is safe
+	isRequested bool        // the scheduler wants the job to pause
+	isRecalled  bool        // it has said that the job has no slot, and no token has shown otherwise
 	isPaused    bool
 }
 
@@ -100,8 +102,16 @@ func (p *pauser) MayPause() bool {
 }
 
 func (p *pauser) mayPause() bool {
+	if p.isLoaded != nil && p.isLoaded() {
+		p.isLoaded = nil
+		p.cost = repeatsPrompt
+		p.isOffered = true
+	}
 	if p.cancel == nil || p.cost == cannotPause {
 		return false
+	}
+	if p.isRecalled {
+		return true
 	}
 
 	running := time.Since(p.sent)
@@ -114,13 +124,25 @@ func (p *pauser) mayPause() bool {
 func (p *pauser) Pause() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.request(false)
+}
+
+// Recall is like Pause, but neither the attempt nor the wait after it counts as lost time.
+func (p *pauser) Recall() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.request(true)
+}
+
+func (p *pauser) request(isRecall bool) {
 	p.isRequested = true
+	p.isRecalled = isRecall && p.prefill == 0
 	p.pauseIfDue()
 }
 
 func (p *pauser) pauseIfDue() {
-	isDue := p.isRequested && p.isOffered && !p.isPaused
-	if isDue && p.mayPause() {
+	isDue := p.isRequested && !p.isPaused
+	if isDue && p.mayPause() && p.isOffered {
 		p.isPaused = true
 		p.cancel(errPaused)
 	}
@@ -172,14 +194,13 @@ func (p *pauser) begin(ctx context.Context, node cluster.NodeID) context.Context
 }
 
 // pauseOn requests a pause like Pause, but only if the job runs on that node and none is requested yet. It reports whether it has.
-func (p *pauser) pauseOn(node cluster.NodeID) bool {
+func (p *pauser) pauseOn(node cluster.NodeID, isRecall bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.node != node || p.isRequested {
 		return false
 	}
-	p.isRequested = true
-	p.pauseIfDue()
+	p.request(isRecall)
 	return true
 }
 
@@ -189,16 +210,26 @@ func (p *pauser) offer(cost pauseCost, hasFirstToken bool) {
 	defer p.mu.Unlock()
 	if hasFirstToken && p.prefill == 0 {
 		p.prefill = max(time.Since(p.sent), 1)
+		p.isRecalled = false
 	}
 	p.cost = cost
 	p.isOffered = true
 	p.pauseIfDue()
 }
 
+// offerAfterLoad says that the job waits for a load, and may be paused as soon as isLoaded returns true. Its response would show the end of
+// the load too late, because the job may then still have to wait for a slot.
+func (p *pauser) offerAfterLoad(isLoaded func() bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.isLoaded = isLoaded
+}
+
 // withdraw ends an offer, and reports whether the job was paused. The job must then drop what the engine has sent meanwhile.
 func (p *pauser) withdraw() (isPaused bool) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	p.isLoaded = nil
 	p.isOffered = false
 	return p.isPaused
 }
@@ -213,6 +244,11 @@ func (p *pauser) end() (yieldsUntil time.Time) {
 	defer p.mu.Unlock()
 	if p.cancel == nil {
 		return time.Time{}
+	}
+
+	if p.isPaused && p.isRecalled {
+		p.pausable = pausable{}
+		return time.Now().Add(p.allowance(0, 0))
 	}
 
 	var repeated time.Duration

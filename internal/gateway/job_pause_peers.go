@@ -18,6 +18,8 @@ const (
 
 	// pausePath asks an entry node to pause the job with the request's X-Request-Id.
 	pausePath = "/internal/requests/pause"
+	// recallHeader in such a request says that the job is still waiting for a slot.
+	recallHeader = "X-Ollamamax-Recall"
 )
 
 // markBackground sets backgroundHeader for another node.
@@ -57,19 +59,25 @@ type peerPauser struct {
 func (p peerPauser) MayPause() bool { return true }
 
 // Pause asks the entry node to pause the job, without waiting for its response.
-func (p peerPauser) Pause() {
+func (p peerPauser) Pause() { p.askSoon(http.Header{}) }
+
+// Recall is like Pause.
+func (p peerPauser) Recall() { p.askSoon(http.Header{recallHeader: {"1"}}) }
+
+func (p peerPauser) askSoon(header http.Header) {
 	go func() {
-		if err := p.askEntry(); err != nil && p.ctx.Err() == nil {
+		if err := p.askEntry(header); err != nil && p.ctx.Err() == nil {
 			p.g.deps.Log.Debug("cannot ask an entry node to pause a background job", "id", p.id, "err", err)
 		}
 	}()
 }
 
-func (p peerPauser) askEntry() error {
+func (p peerPauser) askEntry(header http.Header) error {
 	out, err := http.NewRequestWithContext(p.ctx, http.MethodPost, "http://"+string(p.entry)+pausePath, nil)
 	if err != nil {
 		return err
 	}
+	out.Header = header
 	out.Header.Set("X-Request-Id", p.id)
 
 	resp, err := p.g.deps.Peers.RoundTrip(out)
@@ -88,7 +96,7 @@ func (g *Gateway) servePause(w http.ResponseWriter, r *http.Request) {
 	isFound := false
 	g.requests.each(func(x *exchange) {
 		if p := x.progress.pauser.Load(); !isFound && p != nil && x.id == id {
-			isFound = p.pauseOn(asker)
+			isFound = p.pauseOn(asker, r.Header.Get(recallHeader) != "")
 		}
 	})
 

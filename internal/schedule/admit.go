@@ -74,15 +74,6 @@ func (s *Scheduler) announceMoreSlots(engine *engineState) {
 	}
 }
 
-// announceLoad is called when a request begins to wait for a load. The models that are busy may then send one more request, from this
-// gateway or from another; see turns.go.
-func (s *Scheduler) announceLoad(engine *engineState) {
-	s.announceMoreSlots(engine)
-	if s.recheck != nil {
-		s.recheck.Reset(0)
-	}
-}
-
 // announceFreeSlot calls Deps.Freed if the attempt has left a free slot in an engine of this node and another node may want it.
 func (s *Scheduler) announceFreeSlot(a *attempt) {
 	if s.deps.Freed == nil || a.engine.id.Node != s.view.Self {

@@ -73,7 +73,7 @@ func (c *capacity) confirmTime() time.Duration {
 // planCount sets a timer that counts the running streams, so that long streams can raise the limit before they end.
 func (s *Scheduler) planCount(engine *engineState, stats *modelStats, wait time.Duration) {
 	hasTrials := stats.busy > stats.limit
-	if stats.countPlanned || stats.reported || !hasTrials {
+	if stats.countPlanned || !stats.learnsLimit() || !hasTrials {
 		return
 	}
 

@@ -61,9 +61,6 @@ func (s *Scheduler) Slots() string {
 		if jobs := engine.pausable(nil); jobs > 0 {
 			report = appendEntry(report, engine.id.Name, pausableSuffix, jobs)
 		}
-		if rank := engine.awaitedLoad(); rank > 0 {
-			report = appendEntry(report, engine.id.Name, awaitedLoadSuffix, int(rank))
-		}
 		for _, stats := range engine.models {
 			if stats.isLoaded(now) {
 				loaded = append(loaded, stats)
@@ -155,9 +152,6 @@ func (engine *engineState) applyReport(report string, now time.Time) {
 	jobs, _ := findEntry(report, engine.id.Name, pausableSuffix)
 	engine.foreignPausable = max(jobs-engine.pausable(nil), 0)
 
-	rank, _ := findEntry(report, engine.id.Name, awaitedLoadSuffix)
-	engine.reportedLoad = loadRank(rank)
-
 	for _, stats := range engine.models {
 		engine.applyModelEntry(report, stats, now)
 		reportedFull := stats.reported && stats.busy+stats.others >= stats.limit
@@ -204,6 +198,9 @@ func (engine *engineState) applyModelEntry(report string, stats *modelStats, now
 // setReportedSlots records a node's own report about a model: the number of requests at its engine, and the number that the engine
 // serves at once.
 func (stats *modelStats) setReportedSlots(busy, limit int) {
+	if stats.source == assumed {
+		stats.source = byGauges
+	}
 	stats.reported = true
 	stats.limit = max(limit, 1)
 	stats.others = max(0, busy-stats.busy)

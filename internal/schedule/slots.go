@@ -7,8 +7,8 @@ import (
 	"github.com/ollamamax/ollamamax/internal/cluster"
 )
 
-// Where an engine's concurrency is neither configured nor reported, the scheduler learns it for each model. This file decides how many
-// requests an engine gets at once. It uses these terms:
+// Where an engine's concurrency is neither configured nor reported, and it has no gauges (slots_gauges.go), the scheduler learns it for
+// each model. This file decides how many requests such an engine gets at once. It uses these terms:
 //
 //   - A slot is the engine's room for one request. A request that finds no free slot waits inside the engine.
 //   - The limit is the number of requests that the engine is proven to serve at once. It starts at 1. overlap.go finds the proofs.
@@ -59,6 +59,9 @@ type capacity struct {
 	extra    int // number of trials that may run at once; 0 also allows one
 	unproven int // consecutive responses of the full engine that have proven at most half of the limit
 
+	source     limitSource
+	usualLimit int // the limit that is assumed until the gauges show one
+
 	fruitless       float64       // number of trials that have proven nothing, each weighted by how much it could have proven
 	trialAt         time.Time     // end of the pause of the trials
 	trialBackoff    time.Duration // length of the next pause
@@ -95,6 +98,9 @@ func (c *capacity) trialsWereStopped() bool { return !c.trialsStoppedAt.IsZero()
 func (engine *engineState) mayTrial(stats *modelStats, now time.Time) bool {
 	if stats.reported {
 		return stats.reportAllowsTrial || stats.extra > 0
+	}
+	if stats.source != byTrials {
+		return engine.mayExceedLimit(stats, now)
 	}
 
 	hasForeignRequests := engine.foreign != 0
@@ -140,14 +146,22 @@ func (engine *engineState) followRestarts(shown cluster.Target, before map[*mode
 	}
 
 	for _, stats := range engine.models {
-		stats.stopTimers()
-		stats.capacity = capacity{limit: 1, trialBackoff: firstBackoff}
+		stats.forgetLimit(byTrials)
 	}
 }
 
+// forgetLimit starts anew to find the limit, from the given source.
+func (stats *modelStats) forgetLimit(source limitSource) {
+	stats.stopTimers()
+	stats.capacity = capacity{limit: 1, source: source, trialBackoff: firstBackoff}
+}
+
+// learnsLimit reports whether this gateway has to find the limit by trials.
+func (stats *modelStats) learnsLimit() bool { return !stats.reported && stats.source == byTrials }
+
 // raiseLimit records a proof that the engine has served so many requests at once. If the limit rises, trials start afresh.
 func (s *Scheduler) raiseLimit(engine *engineState, stats *modelStats, served int, now time.Time) {
-	if served <= stats.limit || stats.reported {
+	if served <= stats.limit || !stats.learnsLimit() {
 		return
 	}
 

@@ -25,7 +25,7 @@ const (
 func (s *Scheduler) planGrowth(round *round, b *bid) {
 	engine := b.state
 	stats := b.stats
-	if stats.growthPlanned || stats.reported || stats.trialsWereStopped() {
+	if stats.growthPlanned || !stats.learnsLimit() || stats.trialsWereStopped() {
 		return
 	}
 
@@ -76,7 +76,7 @@ func (s *Scheduler) growthCeiling(stats *modelStats, holders int, queues bool) i
 // growConcurrency doubles maxInFlight, up to ceiling, if most of it is in use and no request seems to wait inside the engine.
 func (s *Scheduler) growConcurrency(engine *engineState, stats *modelStats, ceiling int, now time.Time) {
 	mostlyUsed := stats.busy > max(stats.limit, stats.maxInFlight()*3/4)
-	if !mostlyUsed || stats.reported {
+	if !mostlyUsed || !stats.learnsLimit() {
 		return
 	}
 	if stats.trialsWereStopped() || engine.trialIsOverdue(stats, now) {

@@ -36,7 +36,7 @@ func (s *Scheduler) firstToken(a *attempt, now time.Time) {
 func (a *attempt) checkLimit(began time.Time) {
 	stats := a.stats
 	isWithinLimit := a.modelRequestsAtSend > 1 && !a.isBeyondLimit()
-	isOwnLimit := !stats.reported && a.soleGateway && stats.limit <= fewSlots
+	isOwnLimit := stats.learnsLimit() && a.soleGateway && stats.limit <= fewSlots
 	if !isWithinLimit || !isOwnLimit || !a.sawAnotherEnd() {
 		return
 	}
@@ -102,7 +102,7 @@ func (s *Scheduler) learnSlots(a *attempt, outcome cluster.Outcome, now time.Tim
 	oldLimit := stats.limit
 	a.learnQuick(now)
 	tooShortToProve := now.Sub(a.sentAt) < reorderTime
-	if stats.reported || tooShortToProve || a.lackedSlot {
+	if !stats.learnsLimit() || tooShortToProve || a.lackedSlot {
 		return
 	}
 
@@ -175,7 +175,7 @@ func (a *attempt) waitedByEngineTimes(outcome cluster.Outcome, now time.Time) bo
 // stopTrials pauses the trials because this one has found no slot. nextTrials is how many may run at once after the pause.
 func (a *attempt) stopTrials(nextTrials int, now time.Time) {
 	stats := a.stats
-	if stats.reported || !a.isBeyondLimit() {
+	if !stats.learnsLimit() || !a.isBeyondLimit() {
 		return
 	}
 	if !a.soleGateway {

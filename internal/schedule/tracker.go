@@ -38,6 +38,7 @@ func (t tracker) Began() {
 		a.takeSlotAgain(now)
 	}
 	t.s.firstToken(a, now)
+	t.s.watchGauges(a)
 	a.endLoad(now, viewLag)
 	t.s.dispatch(now)
 }

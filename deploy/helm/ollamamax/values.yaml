@@ -27,7 +27,7 @@ ollama:
     repository: ollama/ollama
     tag: 0.40.4 # for AMD GPUs, the chart adds -rocm
     pullPolicy: ""
-  # Environment variables, such as {OLLAMA_NUM_PARALLEL: 4}.
+  # Environment variables, such as {OLLAMA_KEEP_ALIVE: 1h}.
   env: {}
   envFrom: []
   extraVolumeMounts: []

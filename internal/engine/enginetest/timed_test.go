@@ -77,7 +77,7 @@ func TestARunnersCommandLineTellsItsOptionsWhileItLoads(t *testing.T) {
 		time.Sleep(time.Second / 2)
 		a := r.models.list()[0]
 		got, _ := r.Commands().Options(a.file, a.Digest)
-		if want := (runner.Options{Slots: 2, Tokens: 2048}); got != want {
+		if want := (runner.Options{Slots: 2}); got != want {
 			t.Errorf("got %+v, want %+v", got, want)
 		}
 		time.Sleep(time.Second)

@@ -15,7 +15,7 @@ import { memorySize } from './memory-units.js';
 
 const maxShown = 3;
 const spareVRAM = 2 ** 30; // that llama.cpp leaves free on each GPU; see cluster.GPUHeadroom
-const shrink = 'use a smaller model or quantization, or lower the context length (num_ctx) or OLLAMA_NUM_PARALLEL.';
+const shrink = 'use a smaller model or quantization, or lower the context length (num_ctx).';
 
 /** Whether an active fault already says that a model has left the GPU. @type {(n: Machine, m: Loaded) => boolean} */
 function hasFault(n, m) {

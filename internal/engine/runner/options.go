@@ -30,14 +30,14 @@ func Scan(ctx context.Context, parent int) (commands Commands) {
 
 // Options are those of a runner's options that the node needs. 0 and "" mean that the command line does not tell.
 type Options struct {
-	Slots       int // the number of requests that Ollama passes to the runner at once
-	Tokens      int // the context window of each slot
+	Slots       int
+	SharedCache bool // the slots share one KV cache
 	Batch       int
 	KVCacheType string
 }
 
 // Options returns the options with which an Ollama runs a model's file, and whether any runner has that file. They are unknown if several
-// Ollamas run the file with different numbers of slots. digest is the model's.
+// Ollamas run the file with different options. digest is the model's.
 func (c Commands) Options(path, digest string) (options Options, found bool) {
 	for _, args := range c {
 		// The arguments are joined, because Windows splits a path at its spaces.
@@ -45,7 +45,7 @@ func (c Commands) Options(path, digest string) (options Options, found bool) {
 		if !strings.Contains(line, " --model "+path+" ") && !namesShards(line, path, digest) {
 			continue
 		}
-		if found && requestSlots(args) != options.Slots {
+		if found && optionsOf(args) != options {
 			return Options{}, true
 		}
 		options = optionsOf(args)
@@ -57,26 +57,13 @@ func (c Commands) Options(path, digest string) (options Options, found bool) {
 func optionsOf(args []string) Options {
 	// A missing number is read as 0.
 	s := settings{args: args}
-	tokens, _ := strconv.Atoi(s.value("LLAMA_ARG_CTX_SIZE", "-c"))
+	slots, _ := strconv.Atoi(s.value("LLAMA_ARG_N_PARALLEL", "-np"))
 	batch, _ := strconv.Atoi(s.value("LLAMA_ARG_UBATCH", "-ub"))
-	slots := requestSlots(args)
 
 	return Options{
 		Slots:       slots,
-		Tokens:      tokens / max(slots, 1),
+		SharedCache: slices.Contains(args, "--kv-unified"),
 		Batch:       batch,
 		KVCacheType: s.value("LLAMA_ARG_CACHE_TYPE_K", "--cache-type-k"),
 	}
-}
-
-// requestSlots returns the number of requests that Ollama passes to a runner at once, or 0 if its command line does not tell that.
-func requestSlots(args []string) int {
-	// The slots of an embedding model take single texts, and those of a decision model single questions, rather than requests.
-	if slices.Contains(args, "--embedding") || slices.Contains(args, "--kv-unified") {
-		return 0
-	}
-
-	// A missing number is read as 0.
-	slots, _ := strconv.Atoi(settings{args: args}.value("LLAMA_ARG_N_PARALLEL", "-np"))
-	return slots
 }

@@ -16,8 +16,7 @@ func TestTheCommandLineTellsAModelsSlots(t *testing.T) {
 		"an Ollama with other files":   {"/a/m", ours + "-np 4\nllama-server --model /b/a/m --port 2 -np 1", 4, true},
 		"two Ollamas agree":            {"/a/m", ours + "-np 4\n" + ours + "-np 4", 4, true},
 		"two Ollamas differ":           {"/a/m", ours + "-np 4\n" + ours + "-np 1", 0, true},
-		"an embedding model":           {"/a/m", ours + "-np 1 --embedding", 0, true},
-		"a decision model":             {"/a/m", ours + "-np 16 --kv-unified", 0, true},
+		"a shared KV cache":            {"/a/m", ours + "-np 4 --kv-unified", 4, true},
 		"no number":                    {"/a/m", ours + "-np", 0, true},
 		"only a draft model":           {"/a/d", ours + "-np 4 --spec-draft-model /a/d --offline", 0, false},
 		"Windows":                      {`C:\A B\m`, `"C:\A B\llama-server.exe" --model "C:\A B\m" --port 1 -np 2`, 2, true},
@@ -35,8 +34,8 @@ func TestTheCommandLineTellsAModelsSlots(t *testing.T) {
 }
 
 func TestTheCommandLineTellsWhatDeterminesTheMemory(t *testing.T) {
-	commands := Commands{strings.Fields("llama-server --model /a/m -c 65536 -np 2 --cache-type-k q8_0 --cache-type-v q8_0 -b 1024 -ub 1024")}
-	want := Options{Slots: 2, Tokens: 32768, Batch: 1024, KVCacheType: "q8_0"}
+	commands := Commands{strings.Fields("llama-server --model /a/m --fit-ctx 4096 -np 4 --kv-unified --cache-type-k q8_0 --cache-type-v q8_0 -ub 1024")}
+	want := Options{Slots: 4, SharedCache: true, Batch: 1024, KVCacheType: "q8_0"}
 	if got, _ := commands.Options("/a/m", ""); got != want {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

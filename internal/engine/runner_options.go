@@ -14,15 +14,14 @@ import (
 	"github.com/ollamamax/ollamamax/internal/netx"
 )
 
-// No route of an Ollama tells its concurrency, but the command line of each runner does. The number holds only for that runner's
-// weights, because Ollama gives some architectures one slot whatever OLLAMA_NUM_PARALLEL says. It does not change until Ollama restarts.
-// The same command line has the options that determine how much memory the runner takes.
+// No route of an Ollama tells with which options it runs a model, but the command line of each runner does. They determine how much
+// memory the runner takes, and where llama.cpp makes its checkpoints.
 
-// checkSlotsEvery is shorter than most loads, so that a model's slots are known by the time it is ready.
-const checkSlotsEvery = 500 * time.Millisecond
+// checkOptionsEvery is shorter than most loads, so that a runner's options are known by the time it is ready.
+const checkOptionsEvery = 500 * time.Millisecond
 
-// runnerSlots knows the slots of the models that an Ollama has loaded since its start. The zero value is ready for use.
-type runnerSlots struct {
+// runnerOptions knows the options of the models that an Ollama has loaded since its start. The zero value is ready for use.
+type runnerOptions struct {
 	mu      sync.Mutex
 	byBlob  map[string]runner.Options // by cluster.Model.Blob; zero if the model was loaded, and nothing told them
 	awaited []string                  // the model of each request whose response has not begun
@@ -32,8 +31,9 @@ type runnerSlots struct {
 	loaded   []string // identifies the runners that Ollama listed at the last check
 }
 
-// watchSlots reads the slots of an Ollama on this machine until ctx ends. It runs apart from the probes, for which requests may wait.
-func (e *Engine) watchSlots(ctx context.Context) {
+// watchOptions reads the options of the runners of an Ollama on this machine until ctx ends. It runs apart from the probes, for
+// which requests may wait.
+func (e *Engine) watchOptions(ctx context.Context) {
 	scan := e.deps.Runners
 	if netx.IsSystem(e.deps.Network) {
 		scan = func() runner.Commands { return runner.Scan(ctx, int(e.pid.Load())) }
@@ -42,20 +42,20 @@ func (e *Engine) watchSlots(ctx context.Context) {
 		return
 	}
 
-	periodic.Poll(ctx, checkSlotsEvery, func() {
+	periodic.Poll(ctx, checkOptionsEvery, func() {
 		if e.onOtherMachine() {
 			return
 		}
-		changed := e.slots.check(e.Status(), scan)
+		changed := e.options.check(e.Status(), scan)
 		if changed {
 			e.deps.Changed()
 		}
 	})
 }
 
-// check updates the slots, and reports whether they have changed. It calls scan, which reads all processes, only once after each
+// check updates the options, and reports whether they have changed. It calls scan, which reads all processes, only once after each
 // load, and while a request waits for a model's first load.
-func (s *runnerSlots) check(status *Status, scan func() runner.Commands) (changed bool) {
+func (s *runnerOptions) check(status *Status, scan func() runner.Commands) (changed bool) {
 	next := map[string]runner.Options{}
 	s.mu.Lock()
 	maps.Copy(next, s.byBlob)
@@ -68,7 +68,7 @@ func (s *runnerSlots) check(status *Status, scan func() runner.Commands) (change
 		clear(next)
 	}
 
-	// A runner that has already ended is not found, and its model keeps the number that it had.
+	// A runner that has already ended is not found, and its model keeps the options that it had.
 	scan = sync.OnceValue(scan)
 	read := func(digest string) {
 		model := status.shown[digest]
@@ -81,7 +81,7 @@ func (s *runnerSlots) check(status *Status, scan func() runner.Commands) (change
 		}
 	}
 
-	// A known number is read again after a load, because until then the only runner with that file may have been another Ollama's.
+	// Known options are read again after a load, because until then the only runner with that file may have been another Ollama's.
 	var loaded []string
 	for _, l := range status.Loaded {
 		id := fmt.Sprint(l.Blob, " ", l.ContextLength)
@@ -110,35 +110,40 @@ func (s *runnerSlots) check(status *Status, scan func() runner.Commands) (change
 }
 
 // beginWait records that a request waits for a model, until endWait is called.
-func (s *runnerSlots) beginWait(model string) {
+func (s *runnerOptions) beginWait(model string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.awaited = append(s.awaited, model)
 }
 
-func (s *runnerSlots) endWait(model string) {
+func (s *runnerOptions) endWait(model string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	i := slices.Index(s.awaited, model)
 	s.awaited = slices.Delete(s.awaited, i, i+1)
 }
 
-// addTo returns the models with their options, and with their slots unless the setting engine.slots has those. It does not change the
-// given slice.
-func (s *runnerSlots) addTo(models []cluster.Model, slotsAreSet bool) []cluster.Model {
+// addTo returns the status's models with their options. It does not change the status.
+func (s *runnerOptions) addTo(status *Status) []cluster.Model {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if len(s.byBlob) == 0 {
-		return models
+		return status.Models
 	}
 
-	models = slices.Clone(models)
+	// The command line rarely has the context window, because llama.cpp chooses it during the load.
+	windows := map[string]int{}
+	for _, l := range status.Loaded {
+		windows[l.Blob] = l.ContextLength
+	}
+
+	models := slices.Clone(status.Models)
 	for i, m := range models {
-		o := s.byBlob[m.Blob]
-		if !slotsAreSet {
-			models[i].Slots = max(m.Slots, o.Slots)
+		if o := s.byBlob[m.Blob]; o != (runner.Options{}) {
+			models[i].LastLoad = cluster.LoadOptions{
+				Tokens: windows[m.Blob], Slots: o.Slots, SharedCache: o.SharedCache, KVCacheType: o.KVCacheType, Batch: o.Batch,
+			}
 		}
-		models[i].LastLoad = cluster.LoadOptions{Tokens: o.Tokens, Slots: o.Slots, KVCacheType: o.KVCacheType, Batch: o.Batch}
 	}
 	return models
 }

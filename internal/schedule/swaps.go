@@ -1,0 +1,101 @@
+package schedule
+
+import (
+	"slices"
+	"time"
+
+	"github.com/ollamamax/ollamamax/internal/cluster"
+)
+
+// If models do not fit together on the only Ollama that is worth using, that Ollama swaps them in
+// the order in which their requests arrive. Each load then serves the requests that wait inside it.
+// If a model got only its slots, it would be loaded more often than with Ollama alone. So while a
+// model waits for its load, its requests wait inside Ollama. Those for the model that it evicts
+// gather in the queue until that load has ended, so that one load serves all of them too.
+//
+// Background jobs stay in the queue, where more urgent requests can pass them. They can afford to
+// wait, so they take turns of a minute, which saves most of their loads.
+
+const (
+	// tooSlowFactor is how many times as long a response must take on another engine, for that
+	// engine to be no alternative.
+	tooSlowFactor = 4
+	// maxPerSwap bounds a model's requests inside Ollama, because no request can pass those.
+	maxPerSwap = 16
+	// jobTurn is how long a background job lets a busy model go on before it evicts that model.
+	jobTurn = time.Minute
+)
+
+// ordersLoads reports whether the engine is an Ollama, whose own queue orders its loads.
+func (b *bid) ordersLoads() bool { return b.IsMain() && b.Engine.Can().Truncates }
+
+// isOnlyChoice reports whether all other engines are so slow that even a swap of models for this one request would beat them.
+func (b *bid) isOnlyChoice(round *round) bool {
+	request := work{processed: float64(b.promptTokens), generated: b.responseTokens}
+	here := request.at(b.speed)
+	tooSlow := max(tooSlowFactor*here, here+2*b.stats.loadTime)
+
+	// An engine that has the model loaded can begin at once, while this one first finishes the
+	// requests of other models, which may take about this long.
+	const finishesWithin = time.Minute
+	if !b.warm && round.peers.loaded > 0 {
+		tooSlow += finishesWithin.Seconds()
+	}
+
+	isAlternative := func(other bid) bool { return other.state != b.state && request.at(other.speed) < tooSlow }
+	return !slices.ContainsFunc(round.eligible, isAlternative)
+}
+
+// joinsSwap reports whether a request that has no free slot should go to the engine anyway, so that
+// the next load of its model serves it.
+func (s *Scheduler) joinsSwap(round *round, b *bid, r *cluster.Claim) bool {
+	awaitsLoad := !b.warm || !b.stats.loadingSince.IsZero()
+	if !awaitsLoad || r.Priority == cluster.Low || !r.Waits() {
+		return false
+	}
+	return b.stats.busy < maxPerSwap && b.ordersLoads() && s.hasRival(round, b, r) && b.isOnlyChoice(round)
+}
+
+// hasRival reports whether requests that need another runner are at the bid's engine, or may be
+// waiting for it in a queue.
+func (s *Scheduler) hasRival(round *round, b *bid, r *cluster.Claim) bool {
+	if b.state.foreign > 0 || s.otherQueues > 0 {
+		return true
+	}
+
+	own := variantOf(r)
+	for queued := range round.waitedByVariant(&s.queue) {
+		if queued != own && b.state.models[queued.model] != nil {
+			return true
+		}
+	}
+	return slices.ContainsFunc(b.state.running, func(a *attempt) bool { return variantOf(a.r) != own })
+}
+
+// mustGather reports whether a request should stay in the queue because it would evict a model whose
+// own load has not ended. Ollama loads one model at a time, so it would wait for that anyway.
+func (b *bid) mustGather(r *cluster.Claim) bool {
+	isLoading := func(victim *modelStats) bool {
+		hasRequests := victim.busy > 0 || (victim.reported && victim.others > 0)
+		return victim != b.stats && victim.loaded == nil && hasRequests
+	}
+	return r.Priority <= cluster.Normal && slices.ContainsFunc(b.victims, isLoading)
+}
+
+// awaitsTurn reports whether a background job must leave the bid's victims loaded for now. A job
+// with a time limit does not wait for a turn, and pause.go decides for one that was paused.
+func (s *Scheduler) awaitsTurn(round *round, b *bid, r *cluster.Claim) bool {
+	hasTimeLimit := !r.Deadline.IsZero() || s.settings.Load().queue.Wait > 0
+	if r.Priority != cluster.Low || hasTimeLimit || r.WasPaused() {
+		return false
+	}
+
+	turnLasted := min(round.now.Sub(r.Since), round.now.Sub(b.state.jobLoadedAt))
+
+	// The model's next request may be on its way, which another gateway shows only in its next heartbeat.
+	isInUse := func(victim *modelStats) bool {
+		idleFor := min(round.now.Sub(victim.usedAt), round.now.Sub(b.state.foreignSince))
+		return b.keepsRunning(victim, r) || idleFor < pauseIsHeardIn
+	}
+	return turnLasted < jobTurn && slices.ContainsFunc(b.victims, isInUse)
+}
