@@ -18,8 +18,6 @@ type Lease struct {
 	MayBeRefused bool
 	// WaitsInEngine asks the node to let the request wait inside the engine instead, for session affinity or for its model's turn.
 	WaitsInEngine bool
-	// Urgency tells the node how long the request can wait for another model's turn.
-	Urgency Urgency
 	// Detour is set if the scheduler has its own reason to send the request there, such as measuring the engine's speed.
 	Detour Detour
 	// Overflow is nil unless the request may have to wait inside the engine, and may go to a fallback provider instead.
@@ -32,11 +30,9 @@ type Lease struct {
 }
 
 // SlotTracker tells the scheduler how an attempt uses its slot. The gateway calls a method only if that event happens, and before
-// Lease.Done. A request that the engine accepts may report Parked, Began and Slow, in this order. One that it refuses reports Crowded
+// Lease.Done. A request that the engine accepts may report Began and Slow, in this order. One that it refuses reports Crowded
 // instead of Began.
 type SlotTracker interface {
-	// Parked reports that the request waits in the engine's node until its model can be reloaded. The slot counts as free until Began.
-	Parked()
 	// Began reports that the response has begun. Call it at most once.
 	Began()
 	// Slow reports that the client reads so slowly that the engine has stopped generating. The slot counts as free from then on.

@@ -29,7 +29,6 @@ func (g grant) tracker() cluster.SlotTracker {
 
 type untracked struct{}
 
-func (untracked) Parked()                   {}
 func (untracked) Began()                    {}
 func (untracked) Slow()                     {}
 func (untracked) Crowded(time.Duration) int { return 0 }

@@ -10,7 +10,7 @@ import (
 
 func TestARequestCountsAsQueuedOnlyBehindAResponseThatHasBegun(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s := scheduler(t, Default(), slots(loaded(ready("self", "m"), "m", 0), 2))
+		s := scheduler(t, Default(), loaded(ready("self", "m"), "m", 0))
 		first := s.Try(prompt(400), nil)
 		defer first.Done(cluster.Outcome{})
 		second := s.Try(prompt(400), nil)
@@ -21,7 +21,7 @@ func TestARequestCountsAsQueuedOnlyBehindAResponseThatHasBegun(t *testing.T) {
 			event func()
 			want  bool
 		}{
-			{"it waits for a reload, and no response has begun", second.Parked, false},
+			{"it has no slot, and no response has begun", func() {}, false},
 			{"the other response has begun", first.Began, true},
 			{"its own response has begun", second.Began, false},
 		} {

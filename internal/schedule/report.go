@@ -162,10 +162,14 @@ func (engine *engineState) applyReport(report string, now time.Time) {
 // applyModelEntry records what a report says about one model. A model is in the report only while it is loaded.
 func (engine *engineState) applyModelEntry(report string, stats *modelStats, now time.Time) {
 	value, found := findDigest(report, stats.digest)
-	loadedOrEvicted := found != stats.reported
-	if loadedOrEvicted && stats.loadingSince.IsZero() {
+
+	// The View lists a model whose eviction is decided until its last response has ended.
+	staysEvicted := !found && stats.loaded != nil && !stats.assumedLoaded && stats.assumedUntil.After(now)
+	if found != stats.reported || staysEvicted {
 		stats.assumedLoaded = found
-		stats.assumedUntil = now.Add(viewLag)
+		if stats.loadingSince.IsZero() {
+			stats.assumedUntil = now.Add(viewLag)
+		}
 	}
 	stats.reported = found
 	if !found {

@@ -10,8 +10,8 @@ import (
 // If models do not fit together on the only Ollama that is worth using, that Ollama swaps them in
 // the order in which their requests arrive. Each load then serves the requests that wait inside it.
 // If a model got only its slots, it would be loaded more often than with Ollama alone. So while a
-// model waits for its load, its requests wait inside Ollama. Those for the model that it evicts
-// gather in the queue until that load has ended, so that one load serves all of them too.
+// model waits for its load, its requests wait inside Ollama. New requests for the model that it
+// evicts gather in the queue until its earlier ones have ended, so that one load serves them all.
 //
 // Background jobs stay in the queue, where more urgent requests can pass them. They can afford to
 // wait, so they take turns of a minute, which saves most of their loads.
@@ -53,7 +53,10 @@ func (s *Scheduler) joinsSwap(round *round, b *bid, r *cluster.Claim) bool {
 	if !awaitsLoad || r.Priority == cluster.Low || !r.Waits() {
 		return false
 	}
-	return b.stats.busy < maxPerSwap && b.ordersLoads() && s.hasRival(round, b, r) && b.isOnlyChoice(round)
+
+	// There is room for two sets of options, so that clients cannot pass the queue by varying them.
+	hasRoom := b.requestsLike(r) < maxPerSwap && b.stats.busy < 2*maxPerSwap
+	return hasRoom && b.ordersLoads() && s.hasRival(round, b, r) && b.isOnlyChoice(round)
 }
 
 // hasRival reports whether requests that need another runner are at the bid's engine, or may be
@@ -69,17 +72,23 @@ func (s *Scheduler) hasRival(round *round, b *bid, r *cluster.Claim) bool {
 			return true
 		}
 	}
-	return slices.ContainsFunc(b.state.running, func(a *attempt) bool { return variantOf(a.r) != own })
+	return len(b.state.running) > b.requestsLike(r)
 }
 
-// mustGather reports whether a request should stay in the queue because it would evict a model whose
-// own load has not ended. Ollama loads one model at a time, so it would wait for that anyway.
+// mustGather reports whether a request whose model is about to be evicted should stay in the queue
+// until the earlier ones like it have ended. It would wait for those and for the next load anyway.
 func (b *bid) mustGather(r *cluster.Claim) bool {
-	isLoading := func(victim *modelStats) bool {
-		hasRequests := victim.busy > 0 || (victim.reported && victim.others > 0)
-		return victim != b.stats && victim.loaded == nil && hasRequests
+	return r.Priority <= cluster.Normal && b.requestsLike(r) > 0
+}
+
+// requestsLike counts this gateway's requests at the engine that have the same model and options.
+func (b *bid) requestsLike(r *cluster.Claim) (count int) {
+	for _, a := range b.state.running {
+		if variantOf(a.r) == variantOf(r) {
+			count++
+		}
 	}
-	return r.Priority <= cluster.Normal && slices.ContainsFunc(b.victims, isLoading)
+	return count
 }
 
 // awaitsTurn reports whether a background job must leave the bid's victims loaded for now. A job

@@ -10,14 +10,16 @@ import (
 // swappingPC is a scheduler whose PC has one slot for each model, and is responding to a request for m. The model other does not fit beside m.
 type swappingPC struct {
 	*Scheduler
-	node *cluster.Node
+	node  *cluster.Node
+	first *cluster.Lease
 }
 
 func newSwappingPC(t *testing.T, others ...*cluster.Node) swappingPC {
 	node := running(withGPU("self", 12e9), 10e9)
 	node.Models = []cluster.Model{{Name: "m", Size: 9e9, Slots: 1}, {Name: "other", Size: 9e9, Slots: 1}}
 	pc := swappingPC{Scheduler: scheduler(t, Default(), append(others, node)...), node: node}
-	pc.Try(prompt(100), mains("nas")).Began()
+	pc.first = pc.Try(prompt(100), mains("nas"))
+	pc.first.Began()
 	return pc
 }
 
@@ -50,6 +52,19 @@ func TestOnlyTheRequestsThatAwaitASwapWaitInsideOllama(t *testing.T) {
 	}
 }
 
+func TestAnEvictedModelsRequestsGatherUntilItsEarlierOnesHaveEnded(t *testing.T) {
+	pc := newSwappingPC(t)
+	pc.engineState(pc.node.Main().ID()).memoryLimit = 17e9
+	pc.leases("other")
+	if got := pc.leases("m"); got != 0 {
+		t.Errorf("got %d leases while the earlier response runs, want none", got)
+	}
+	pc.first.Done(cluster.Outcome{})
+	if got := pc.leases("m"); got != maxPerSwap {
+		t.Errorf("got %d leases after it, want %d", got, maxPerSwap)
+	}
+}
+
 func TestBackgroundJobsAwaitASwapInTheQueue(t *testing.T) {
 	if got := newSwappingPC(t).leases("other", withPriority(cluster.Low)); got != 1 {
 		t.Errorf("got %d leases for the other model, want 1", got)
@@ -58,8 +73,8 @@ func TestBackgroundJobsAwaitASwapInTheQueue(t *testing.T) {
 
 func TestVaryingTheOptionsDoesNotPassTheQueue(t *testing.T) {
 	pc := newSwappingPC(t)
-	if got := pc.leases("m", func(i int, r *cluster.Claim) { r.Runner = uint64(i + 1) }); got != maxPerSwap-1 {
-		t.Errorf("got %d more leases for different options, want %d", got, maxPerSwap-1)
+	if got := pc.leases("m", func(i int, r *cluster.Claim) { r.Runner = uint64(i + 1) }); got != 2*maxPerSwap-1 {
+		t.Errorf("got %d more leases for different options, want %d", got, 2*maxPerSwap-1)
 	}
 }
 

@@ -12,31 +12,12 @@ type tracker struct {
 	a *attempt
 }
 
-func (t tracker) Parked() {
-	t.s.mu.Lock()
-	defer t.s.mu.Unlock()
-
-	a := t.a
-	if !a.done && !a.parked {
-		a.engine.parked = append(a.engine.parked, a)
-	}
-	a.parked = true
-	a.trial = false
-	a.loading = true
-	a.modelRequestsAtSend = 0
-	t.s.returnSlotEarly(a)
-}
-
 func (t tracker) Began() {
 	t.s.mu.Lock()
 	defer t.s.mu.Unlock()
 
 	a := t.a
 	now := time.Now()
-	if a.parked {
-		a.leaveParked()
-		a.takeSlotAgain(now)
-	}
 	t.s.firstToken(a, now)
 	t.s.watchGauges(a)
 	a.endLoad(now, viewLag)
