@@ -1,13 +1,16 @@
 package e2e
 
 import (
+	"fmt"
 	"path/filepath"
+	"strings"
 	"testing"
 
+	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
-func TestANodeReadsAModelsSlotsFromOllamasRunner(t *testing.T) {
+func TestANodeReadsAModelsSlotsFromOllamasMetrics(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	t.Parallel()
 	node := memberOf(t, "home", newest(t))
@@ -15,9 +18,16 @@ func TestANodeReadsAModelsSlotsFromOllamasRunner(t *testing.T) {
 	form(t, node)
 	create(t, node.url, "noise", filepath.Join(engineDir(t), "noise.gguf"))
 	loadEverywhere(t, node, "noise", node)
+	if !nodeOf(t, node, node.name).Engine.HasGauges {
+		t.Fatal("got an engine without gauges, want the node to have found them")
+	}
 
-	eventually(t, "the model has the slots of OLLAMA_NUM_PARALLEL", func() bool {
-		models := nodeOf(t, node, node.name).Models
-		return len(models) == 1 && models[0].Slots == realSlots
+	var prompts []prompt
+	for i := range realSlots + 2 {
+		prompts = append(prompts, clienttest.NewPrompt(fmt.Sprint("p", i), "/api/generate", "noise", "x", 800, true))
+	}
+	defer askAll(t.Context(), node.url, prompts)()
+	eventually(t, "the model has as many slots as Ollama", func() bool {
+		return strings.Contains(typed(t, node, "explain", "noise"), fmt.Sprint(" of ", realSlots, " "))
 	})
 }
