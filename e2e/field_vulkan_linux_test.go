@@ -54,6 +54,8 @@ func TestFieldVulkanPassesSelftest(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	gpu := memberOn(t, "gpu", "")
 	cpu := memberOn(t, "cpu", "")
+	gpu.env = append(gpu.env, "OLLAMA_CONTEXT_LENGTH=512")
+	cpu.env = append(cpu.env, "OLLAMA_CONTEXT_LENGTH=512")
 
 	// The response moves to the node with the later name. Lavapipe may compile a shader for longer than a move may take.
 	cpu.name = "plain"

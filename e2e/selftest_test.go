@@ -13,6 +13,9 @@ func TestSelftestPassesOnRealOllamasAndLeavesNothingBehind(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	t.Parallel()
 	a, b, c := saver(t, "a", ""), saver(t, "b", ""), saver(t, "c", "")
+	for _, m := range []*member{a, b, c} {
+		m.env = append(m.env, "OLLAMA_CONTEXT_LENGTH=512") // keeps the long prompt short
+	}
 	form(t, a, b, c).share(t, filepath.Join(engineDir(t), "noise.gguf"))
 	if code, text := ask(t, "POST", a.url+"/api/generate", `{"model":"m","keep_alive":-1}`, "X-Require-Label", "is=c"); code != 200 {
 		t.Fatal(code, text)
