@@ -47,7 +47,8 @@ func (v *visit) needsList() bool {
 	mayShareOldWindow := v.namesSmallerWindow() && status.IsSettled
 	// A window can be shared only if the list is newer than its load.
 	mayShareNewWindow := v.Request.NumCtx > 0 && !status.IsCurrent
-	return v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin() || mayShareOldWindow || mayShareNewWindow
+	mayShare := mayShareOldWindow || mayShareNewWindow
+	return v.e.state.NeedsList(keyOf(v.held)) || v.mayUndoNewPin() || mayShare
 }
 
 // refreshBeforeCall reads the engine's lists again. Ollama lists nothing while it loads a model with MLX, and that must not hold up a call
