@@ -92,7 +92,8 @@ func TestScreenshots(t *testing.T) {
 // crashes. The Overview counts both.
 func earnGains(t *testing.T, entry *member, engines map[string]*program) {
 	t.Helper()
-	messages := []map[string]string{{"role": "user", "content": strings.Repeat("word ", 9000)}}
+	// These words are so short that the scheduler expects them to fit.
+	messages := []map[string]string{{"role": "user", "content": strings.Repeat("a ", 5000)}}
 	request := map[string]any{"model": "qwen3:8b", "max_tokens": 20, "messages": messages}
 	if code, text := ask(t, "POST", entry.url+"/v1/chat/completions", asJSON(t, request)); code != http.StatusOK {
 		t.Fatal(code, text)
