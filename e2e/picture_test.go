@@ -92,7 +92,11 @@ func TestScreenshots(t *testing.T) {
 // crashes. The Overview counts both.
 func earnGains(t *testing.T, entry *member, engines map[string]*program) {
 	t.Helper()
-	// These words are so short that the scheduler expects them to fit.
+	// The prompt goes to entry first, because the model is loaded there, and these words are so short that they seem to fit.
+	if code, text := ask(t, "POST", "http://"+engines[entry.name].Args[2]+"/api/generate", `{"model":"qwen3:8b"}`); code != http.StatusOK {
+		t.Fatal(code, text)
+	}
+	eventually(t, "the model is loaded", func() bool { return len(nodeOf(t, entry, entry.name).Loaded) > 0 })
 	messages := []map[string]string{{"role": "user", "content": strings.Repeat("a ", 5000)}}
 	request := map[string]any{"model": "qwen3:8b", "max_tokens": 20, "messages": messages}
 	if code, text := ask(t, "POST", entry.url+"/v1/chat/completions", asJSON(t, request)); code != http.StatusOK {
