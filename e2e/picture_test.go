@@ -98,8 +98,8 @@ func earnGains(t *testing.T, entry *member, engines map[string]*program) {
 	}
 	eventually(t, "the model is loaded", func() bool { return len(nodeOf(t, entry, entry.name).Loaded) > 0 })
 	messages := []map[string]string{{"role": "user", "content": strings.Repeat("a ", 5000)}}
-	request := map[string]any{"model": "qwen3:8b", "max_tokens": 20, "messages": messages}
-	if code, text := ask(t, "POST", entry.url+"/v1/chat/completions", asJSON(t, request)); code != http.StatusOK {
+	request := map[string]any{"model": "qwen3:8b", "messages": messages}
+	if code, text := ask(t, "POST", entry.url+"/api/chat", asJSON(t, request)); code != http.StatusOK {
 		t.Fatal(code, text)
 	}
 
