@@ -18,7 +18,7 @@ func TestEachGainOnTheOverviewLeadsToItsRequests(t *testing.T) {
 	studio := newWindowNode(t, "studio", wideWindow).member
 	studio.start(t)
 	studio.up(t)
-	if got := usageAtATerminal(t, studio); !strings.Contains(got, "context window: 0") || strings.Contains(got, "another node") {
+	if got := usageAtATerminal(t, studio); !strings.Contains(got, "from truncation: 0") || strings.Contains(got, "another node") {
 		t.Errorf("got %s, want only the gain that a single node can have", got)
 	}
 
@@ -37,7 +37,7 @@ func TestEachGainOnTheOverviewLeadsToItsRequests(t *testing.T) {
 			route.expectWhole(t, entry.url, "m", longPrompt)
 		}
 	}
-	expectIn(t, usageAtATerminal(t, studio), "context window: 6", "survived a failure: 0", "another node served: 3")
+	expectIn(t, usageAtATerminal(t, studio), "from truncation: 6", "survived a failure: 0", "another node served: 3")
 
 	keys := map[string]string{
 		"admin": studio.newKeyFor(t, "ada", "--role", "administrator"),

@@ -24,11 +24,11 @@ func TestAPromptThatDidNotFitNamesTheLimitThatItHasMet(t *testing.T) {
 		numCtx   int
 		want     cluster.Cause
 	}{
-		"a fitted window":                       {[]cluster.Replica{current}, 0, cluster.CauseLacksMemory},
-		"the client's num_ctx":                  {[]cluster.Replica{current}, window, cluster.CauseClientsNumCtx},
-		"the trained length, despite a num_ctx": {[]cluster.Replica{on(cluster.Ollama, "0.40.4", short)}, window, cluster.CauseModelsContext},
-		"the Modelfile":                         {[]cluster.Replica{on(cluster.Ollama, "0.40.4", limited)}, 0, cluster.CauseModelsNumCtx},
-		"an old Ollama":                         {[]cluster.Replica{on(cluster.Ollama, "0.40.4", plain)}, 0, cluster.CauseOldEngine},
+		"a fitted window":      {[]cluster.Replica{current}, 0, cluster.CauseLacksMemory},
+		"the client's num_ctx": {[]cluster.Replica{current}, window, cluster.CauseClientsNumCtx},
+		"the trained length":   {[]cluster.Replica{on(cluster.Ollama, "0.40.4", short)}, window, cluster.CauseModelsContext},
+		"the Modelfile":        {[]cluster.Replica{on(cluster.Ollama, "0.40.4", limited)}, 0, cluster.CauseModelsNumCtx},
+		"an old Ollama":        {[]cluster.Replica{on(cluster.Ollama, "0.40.4", plain)}, 0, cluster.CauseOldEngine},
 		"an old Ollama with a smaller window": {
 			[]cluster.Replica{on(cluster.Ollama, "0.40.4", cluster.Model{Context: 4096}), current}, 0, cluster.CauseLacksMemory,
 		},
