@@ -46,6 +46,9 @@ func (w writer) backgroundJob(number int) backgroundJob {
 		limit: w.maybe(0.4, 4096), limitsCompletion: w.chance(0.5),
 		temperature: w.maybe(0.3, 0, 0.3), seed: w.maybe(0.2, 7), stop: w.maybe(0.2, []string{"END"}),
 	}
+	if job.route == messagesRoute || job.route == responsesRoute { // on these routes, only a stream is paused
+		job.stream = true
+	}
 	asker := &client{name: "a question", route: oneOf(w.dice, routes...), model: job.model, stream: w.chance(0.5)}
 	b := backgroundJob{job: job, asker: asker, number: number, style: oneOf(w.dice, styles...), tokens: oneOf(w.dice, 10, 200, 1000)}
 
@@ -156,8 +159,13 @@ func (b backgroundJob) playAndCheck(d *day, id string) (gaveWay bool) {
 	d.checkResponse(responseAlone, reply, true)
 	d.checkResponse(alone, ours, true)
 	d.checkContinuation(lastOfJob(alone), lastOfJob(ours))
-	if ours.wasPaused {
-		d.checkWholeResponse(alone, ours, heldFor)
+	hasStartedOver := lastOfJob(ours).Text == lastOfJob(alone).Text
+	switch {
+	case !ours.wasPaused:
+	case !hasStartedOver:
+		d.checkDurations(ours, heldFor)
+	case !d.excused(thinkingStartsOver, b.inThinking && b.job.model == gemma):
+		d.broke(startedOver, "the model has finished the job from its first prompt")
 	}
 	d.checkAfter(job, alone, ours)
 
@@ -224,13 +232,8 @@ func (d *day) checkContinuation(alone, ours record) {
 	d.checkSampling(alone, ours)
 }
 
-// checkWholeResponse checks that a paused job was continued, and that its durations cover all of its parts.
-func (d *day) checkWholeResponse(alone, ours outcome, heldFor time.Duration) {
-	if lastOfJob(ours).Text == lastOfJob(alone).Text {
-		d.broke(startedOver, "the model has finished the job from its first prompt")
-		return
-	}
-
+// checkDurations checks that the durations of a continued job cover all of its parts.
+func (d *day) checkDurations(ours outcome, heldFor time.Duration) {
 	lines := strings.Split(strings.TrimSpace(ours.text), "\n")
 	last := gjson.Parse(lines[len(lines)-1])
 	if !last.Get("total_duration").Exists() { // the routes below /v1 have no durations

@@ -20,6 +20,8 @@ var (
 		"After a pause, the thinking counts as prompt, where its end takes several tokens.")
 	thinkingUnseen = exemption.New("requests/thinking-unseen",
 		"Ollama drops Gemma's thinking on some routes, so no node knows that of a paused job.")
+	thinkingStartsOver = exemption.New("requests/thinking-starts-over",
+		"Ollama's parser for Gemma 4 cannot start in the middle of the thinking, so a job that is paused there starts over.")
 	continuationSampling = exemption.New("requests/continuation-sampling",
 		"A continuation has only the rest of the limit, and may be a raw prompt.")
 	continuationWithoutGrammar = exemption.New("requests/continuation-without-grammar",
