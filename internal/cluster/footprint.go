@@ -72,9 +72,11 @@ func (f *Footprint) Estimate(o LoadOptions) Estimate {
 
 	// Another node may report any figures, so the arithmetic uses floats, which do not overflow.
 	slots := float64(max(o.Slots, 1))
-	caches, slotsPerCache := slots, 1
+	caches := slots
+	slotsPerCache := 1
 	if o.SharedCache {
-		caches, slotsPerCache = 1, max(o.Slots, 1)
+		caches = 1
+		slotsPerCache = max(o.Slots, 1)
 	}
 
 	batch := cmp.Or(o.Batch, usualBatch)

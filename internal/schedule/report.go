@@ -164,7 +164,7 @@ func (engine *engineState) applyModelEntry(report string, stats *modelStats, now
 	value, found := findDigest(report, stats.digest)
 
 	// The View lists a model whose eviction is decided until its last response has ended.
-	staysEvicted := !found && stats.loaded != nil && !stats.assumedLoaded && stats.assumedUntil.After(now)
+	staysEvicted := !found && stats.loaded != nil && !stats.isLoaded(now)
 	if found != stats.reported || staysEvicted {
 		stats.assumedLoaded = found
 		if stats.loadingSince.IsZero() {

@@ -105,7 +105,8 @@ func (engine *engineState) mayExceedLimit(stats *modelStats, now time.Time) bool
 func (s *Scheduler) watchGauges(a *attempt) {
 	engine := a.engine
 	isOwn := engine.id.Node == s.view.Self
-	if !isOwn || a.stats.source == byTrials || len(engine.running) < 2 || s.deps.Gauges == nil {
+	hasGauges := a.stats.source != byTrials && s.deps.Gauges != nil
+	if !isOwn || !hasGauges || len(engine.running) < 2 {
 		return
 	}
 

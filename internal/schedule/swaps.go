@@ -56,7 +56,10 @@ func (s *Scheduler) joinsSwap(round *round, b *bid, r *cluster.Claim) bool {
 
 	// There is room for two sets of options, so that clients cannot pass the queue by varying them.
 	hasRoom := b.requestsLike(r) < maxPerSwap && b.stats.busy < 2*maxPerSwap
-	return hasRoom && b.ordersLoads() && s.hasRival(round, b, r) && b.isOnlyChoice(round)
+	if !hasRoom || !b.ordersLoads() {
+		return false
+	}
+	return s.hasRival(round, b, r) && b.isOnlyChoice(round)
 }
 
 // hasRival reports whether requests that need another runner are at the bid's engine, or may be
