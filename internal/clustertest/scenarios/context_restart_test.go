@@ -3,20 +3,17 @@ package scenarios
 import (
 	"context"
 	"net/http"
-	"net/http/httptest"
 	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
-
-	"github.com/tidwall/gjson"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
 )
 
-func TestAQuickRestartWithASmallerDefaultWindowIsNoticed(t *testing.T) {
+func TestAQuickRestartWithASmallerWindowIsNoticed(t *testing.T) {
 	for name, pause := range map[string]time.Duration{"by the next request": atOnce, "by the next probe": time.Minute} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -35,7 +32,9 @@ func TestAQuickRestartWithASmallerDefaultWindowIsNoticed(t *testing.T) {
 				running.Store(withDefault(4096))
 				a.StartEngine()
 				time.Sleep(pause)
-				expectReadWhole(t, a, 5000)
+				if got := truncationOf(nativeChat.ask(a, 5000)); got != "4096" {
+					t.Errorf("got the truncation %q, want the new window of 4096", got)
+				}
 			})
 		})
 	}
@@ -52,60 +51,18 @@ func TestARequestRightAfterOllamaHasStartedIsServed(t *testing.T) {
 	})
 }
 
-func TestABrokenConnectionToARunningEngineDoesNotCountAsACrash(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		var breaks atomic.Bool
-		a := c.Start(1, truncating, beforeWindow(func(*http.Request, int64) {
-			if breaks.Load() {
-				panic(http.ErrAbortHandler)
-			}
-		}))[0]
-		expect(t, 200, askLong(a, 0, 20))
-		time.Sleep(news)
-		breaks.Store(true)
-		askLong(a, 0, 9000) // it fails, because there is no other engine
-		breaks.Store(false)
-		time.Sleep(time.Minute)
-		expectReadWhole(t, a, 9000)
-	})
-}
-
-func TestPreloadingKeepsAWindowWhoseClientLeftAsItsLoadEnded(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		client, leave := context.WithCancel(t.Context())
-		defer leave()
-		leavesAfterLoad := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
-			if client.Err() != nil || !gjson.GetBytes(body, "options.num_ctx").Exists() {
-				engine.ServeHTTP(w, r)
-				return
-			}
-			engine.ServeHTTP(httptest.NewRecorder(), r)
-			leave()
-			<-r.Context().Done()
-		})
-		a := c.Start(1, truncating, leavesAfterLoad, func(s *clustertest.Setup) {
-			s.Config.Models.Preload = []string{"m"}
-			s.Engine.LoadTime = 40*time.Second + news/7 // it ends between two probes
-		})[0]
-		time.Sleep(time.Minute)
-		a.AskContext(client, "POST", "/api/chat", longChat(9000, ""))
-		time.Sleep(2 * time.Minute)
-		expectEngine(t, a, 2, 0, 16384)
-	})
-}
-
 // The node probes its Ollama before it says that a model is unknown, and a load needs such probes too.
 func TestRequestsForUnknownModelsDoNotDelayOthers(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		const listing = 200 * time.Millisecond
-		a := c.Start(1, truncating, inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, _ []byte) {
+		a := c.Start(1, onGPU(12), inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, _ []byte) {
 			if r.URL.Path == "/api/tags" {
 				time.Sleep(listing)
 			}
 			engine.ServeHTTP(w, r)
 		}))[0]
 		load := expect(t, 200, askLong(a, 0, 20)).Took
-		time.Sleep(news)
+		time.Sleep(10 * time.Minute)
 
 		mistaken, stop := context.WithCancel(t.Context())
 		var clients sync.WaitGroup

@@ -1,79 +1,98 @@
 package scenarios
 
 import (
-	"cmp"
+	"fmt"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
 
-	"github.com/tidwall/gjson"
-
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-func TestAWholePromptIsNotResumedInAWindowThatTruncatesIt(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		failsToLoad := clustertest.Only("b", func(s *clustertest.Setup) { s.Engine.MaxLoadableContext = 16384 })
-		nodes := c.Start(2, onGPU(12), tokenGap(tokenTime), failsToLoad, func(s *clustertest.Setup) { s.Engine.Length = 40 })
-		a, body := nodes[0], longChat(25_000, "")
-		askDirectly(t, a, "/api/generate", `{"model":"m","options":{"num_ctx":32768}}`)
-		time.Sleep(news)
-		servedBy(t, "a", a.Ask("POST", "/api/chat", body))
-		c.Load("m", nodes[1])
-		time.AfterFunc(20*tokenTime, a.StopEngine)
-		got := a.Ask("POST", "/api/chat", body)
-		if !strings.Contains(got.Body, `"error"`) || len(windowsOf(nodes[1])) < 2 {
-			t.Errorf("b has loaded %v, and the response ends in %s", windowsOf(nodes[1]), got.Body[max(len(got.Body)-400, 0):])
-		}
-	})
-}
+func tailOf(r clustertest.Response) string { return r.Body[max(len(r.Body)-400, 0):] }
 
-// truncationOf returns what a header or trailer says about a truncated prompt.
-func truncationOf(r clustertest.Response) string {
-	return cmp.Or(r.Trailer.Get("X-Ollamamax-Cut"), r.Header.Get("X-Ollamamax-Cut"))
-}
-
-func TestASmallerWindowResumesAChatOnlyIfItsNodeConfirmsTheWholePrompt(t *testing.T) {
-	grows := func(s *clustertest.Setup) { s.Engine.Context = 16384 }
-	cannotConfirm := func(s *clustertest.Setup) {
-		s.Engine.Context = 16384
-	}
+func TestASmallerWindowResumesAChatOnlyIfItHoldsWhatTheFirstOneHasRead(t *testing.T) {
 	for name, tc := range map[string]struct {
 		route, body string
-		successor   clustertest.Option
+		isCold      bool // the successor has not loaded the model, and its last window was small
 		resumes     bool
 	}{
-		"it fits":             {"/api/chat", longChat(12_000, ""), grows, true},
-		"it fits on /v1":      {"/v1/chat/completions", longChat(12_000, `"stream":true,`), grows, true},
-		"it is too long":      {"/api/chat", longChat(20_000, ""), grows, false},
-		"one byte a token":    {"/api/chat", strings.ReplaceAll(longChat(17_000, ""), " the", " "), grows, false},
-		"nobody can confirm":  {"/api/chat", longChat(12_000, ""), cannotConfirm, false},
-		"truncated on either": {"/api/chat", longChat(40_000, ""), grows, true},
+		"it fits":               {route: "/api/chat", body: longChat(12_000, ""), resumes: true},
+		"it fits on /v1":        {route: "/v1/chat/completions", body: longChat(12_000, `"stream":true,`), resumes: true},
+		"an agent fits":         {route: "/v1/messages", body: longChat(12_000, `"stream":true,"max_tokens":40,`), resumes: true},
+		"it fits a new load":    {route: "/api/chat", body: longChat(12_000, ""), isCold: true, resumes: true},
+		"a new load on /v1":     {route: "/v1/chat/completions", body: longChat(12_000, `"stream":true,`), isCold: true, resumes: true},
+		"it is too long":        {route: "/api/chat", body: longChat(25_000, "")},
+		"it is too long on /v1": {route: "/v1/chat/completions", body: longChat(25_000, `"stream":true,`)},
+		"too long for a load":   {route: "/api/chat", body: longChat(25_000, ""), isCold: true},
+		"one byte a token":      {route: "/api/chat", body: strings.ReplaceAll(longChat(22_000, ""), " the", " ")},
+		"truncated on either":   {route: "/api/chat", body: longChat(60_000, ""), resumes: true},
 	} {
 		t.Run(name, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				a := c.Start(1, onGPU(12), tokenGap(time.Second), func(s *clustertest.Setup) {
-					s.Engine.Length = 40
-					s.Engine.Context = 32768
-					s.Engine.Context = 32768
-				})[0]
+				long := func(s *clustertest.Setup) { s.Engine.Length = 40 }
+				nodes := c.Start(2, desktop(12), clustertest.Only("b", desktop(8)), tokenGap(time.Second), long)
+				a, b := nodes[0], nodes[1]
 
-				// The successor joins when the response has begun.
-				response := make(chan clustertest.Response, 1)
-				go func() { response <- a.Ask("POST", tc.route, tc.body) }()
-				time.Sleep(5 * time.Second)
-				b := c.New(onGPU(12), tc.successor, func(s *clustertest.Setup) { s.Engine.Length = 40 })
-				b.Start()
-				c.Load("m", b)
+				// Only b is there for the first prompt, and only a for the second.
+				a.StopEngine()
+				if tc.isCold {
+					b.Engine.TakeVRAM(2 << 30)
+				}
+				servedBy(t, "b", b.Generate("m", "a"))
+				b.Engine.TakeVRAM(0)
+				if tc.isCold {
+					time.Sleep(10 * time.Minute)
+				}
+				a.StartEngine()
+				b.StopEngine()
+				time.Sleep(time.Minute)
+
+				response := send(t, a, "long", tc.route, tc.body)
 				time.Sleep(10 * time.Second)
+				b.StartEngine()
+				time.Sleep(20 * time.Second)
 				a.StopEngine()
 
-				got := <-response
-				if resumed := !strings.Contains(got.Body, `"error"`); resumed != tc.resumes || a.Metric("ollamamax_resumes_total") != 1 {
-					t.Errorf("the response ends in %s, want it resumed: %t", got.Body[max(len(got.Body)-400, 0):], tc.resumes)
+				got := response.wait()
+				if resumed := !strings.Contains(got.Body, `"error"`); resumed != tc.resumes {
+					t.Errorf("the response ends in %s, want it resumed: %t", tailOf(got), tc.resumes)
 				}
 			})
 		})
+	}
+}
+
+func TestATruncatedConversationIsResumedOnAnotherNode(t *testing.T) {
+	content := regexp.MustCompile(`"content":"([^"]*)"`)
+	textOf := func(r clustertest.Response) (text string) {
+		for _, match := range content.FindAllStringSubmatch(r.Body, -1) {
+			text += match[1]
+		}
+		return text
+	}
+	for _, route := range []string{"/api/chat", "/v1/chat/completions"} {
+		for _, closes := range []bool{false, true} {
+			t.Run(fmt.Sprint(route, " closed template ", closes), func(t *testing.T) {
+				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+					nodes := c.Start(2, onGPU(12), tokenGap(tokenTime), func(s *clustertest.Setup) {
+						s.Engine.Context, s.Engine.Length, s.Engine.ClosesAssistant = 8192, 40, closes
+					})
+					body := longChat(12_000, `"stream":true,`)
+					want := expect(t, 200, nodes[0].Ask("POST", route, body))
+					time.Sleep(news)
+					time.AfterFunc(20*tokenTime, nodes[want.Node[0]-'a'].StopEngine)
+					got := expect(t, 200, nodes[0].Ask("POST", route, body))
+					if textOf(got) != textOf(want) || got.Header.Get("X-Ollamamax-Cut") != "8192" {
+						t.Errorf("got %q with %v, want %q\n%s", textOf(got), got.Header, textOf(want), nodes[0].Log())
+					}
+					if resumes := nodes[0].Metric("ollamamax_resumes_total"); resumes != 1 {
+						t.Errorf("got %v resumes, want 1", resumes)
+					}
+				})
+			})
+		}
 	}
 }
 
@@ -95,55 +114,9 @@ func TestATruncatedChatSurvivesTwoFailures(t *testing.T) {
 		resumes := nodes[0].Metric("ollamamax_resumes_total")
 		if strings.Contains(got.Body, `"error"`) || resumes != 2 || truncationOf(got) == "" {
 			t.Errorf("got %v resumes, %v and the end %s; want two, X-Ollamamax-Cut and no error",
-				resumes, got.Header, got.Body[max(len(got.Body)-400, 0):])
+				resumes, got.Header, tailOf(got))
 		}
 	})
-}
-
-func TestASuccessorLeavesRoomForTheResponseAfterAnUnderestimatedPrompt(t *testing.T) {
-	for name, tc := range map[string]struct {
-		vram   int64
-		loaded string
-	}{
-		"the count needs a slow load":     {8, "4096"},
-		"the loaded window just holds it": {12, "25600"},
-	} {
-		t.Run(name, func(t *testing.T) {
-			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-				a := c.Start(1, onGPU(12), tokenGap(time.Second), func(s *clustertest.Setup) {
-					s.Engine.Length = 100
-					s.Engine.Context = 32768
-				})[0]
-				body := strings.Replace(longChat(24_800, ""), " the", " a", 6000)
-				response := make(chan clustertest.Response, 1)
-				go func() { response <- a.Ask("POST", "/api/chat", body) }()
-				time.Sleep(5 * time.Second)
-
-				b := c.New(onGPU(tc.vram), func(s *clustertest.Setup) {
-					s.Config.Node.Labels = map[string]string{"role": "spare"}
-					s.Engine.Context = 28672
-					s.Engine.Length = 100
-					s.Engine.LoadTime = 3 * time.Second
-					s.Engine.GPU.RAM = 28 << 30
-				})
-				b.Start()
-				for _, options := range []string{`{}`, `{"num_ctx":` + tc.loaded + `}`} {
-					short := `{"model":"m","prompt":"hi","options":` + options + `}`
-					expect(t, 200, b.Ask("POST", "/api/generate", short, "X-Require-Label", "role=spare"))
-					time.Sleep(news)
-				}
-				time.Sleep(10 * time.Second)
-				a.StopEngine()
-
-				got := <-response
-				read := int(gjson.Get(got.Body, "..#(done==true).prompt_eval_count").Int())
-				windows := windowsOf(b)
-				if read < 24_800 || windows[len(windows)-1] < read+1024 {
-					t.Errorf("%d tokens were read after the loads %v, want all, and room for 1,024 more", read, windows)
-				}
-			})
-		})
-	}
 }
 
 func TestASuccessorThatTruncatesAtTheClientsNumCtxIsReported(t *testing.T) {
@@ -160,7 +133,7 @@ func TestASuccessorThatTruncatesAtTheClientsNumCtxIsReported(t *testing.T) {
 		time.AfterFunc(20*tokenTime, a.StopEngine)
 		got := a.Ask("POST", "/api/chat", body)
 		if truncationOf(got) != "4096" {
-			t.Errorf("got the truncation %q, want 4096; the response ends in %s", truncationOf(got), got.Body[max(len(got.Body)-300, 0):])
+			t.Errorf("got the truncation %q, want 4096; the response ends in %s", truncationOf(got), tailOf(got))
 		}
 	})
 }

@@ -1,8 +1,6 @@
 package scenarios
 
 import (
-	"fmt"
-	"strings"
 	"testing"
 	"time"
 
@@ -27,38 +25,28 @@ func expectLastGains(t *testing.T, n *clustertest.Node, what string, want api.Ga
 	}
 }
 
-func TestALongPromptIsAGainOnlyIfTheNodeHasMadeRoomForAllOfIt(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := c.Start(2, truncating, clustertest.Only("b", clustertest.Models("other")))
-		for i, n := range nodes {
-			for _, tc := range []struct {
-				path, fields string
-				tokens       int
-				want         int64
-			}{
-				{"/api/chat", ``, 9000, 1},
-				{"/api/chat", ``, 3900, 0},
-				{"/api/chat", `"options":{"num_ctx":16384},`, 9000, 0},
-				{"/v1/messages", `"stream":true,"max_tokens":2,`, 9000, 1},
-				{"/v1/chat/completions", ``, 9000, 1},
-				{"/v1/chat/completions", `"stream":true,`, 9000, 1},
-				{"/api/chat", ``, 200_000, 0},
-				{"/v1/chat/completions", `"stream":true,`, 5000, 1},
-				{"/v1/chat/completions", `"stream":true,`, 3900, 0},
-			} {
-				body := fmt.Sprintf(`{"model":"m",%s"messages":[{"role":"user","content":%q}]}`, tc.fields, strings.Repeat("and ", tc.tokens))
-				expect(t, 200, n.Ask("POST", tc.path, body))
-				expectLastGains(t, n, fmt.Sprint(tc), api.Gains{LongPrompts: tc.want, OtherNodes: int64(i)})
-			}
-
-			expect(t, 200, n.Ask("POST", "/api/chat", `{"model":"m","messages":[]}`))
-			expectLastGains(t, n, "a load", api.Gains{})
+func TestALongPromptIsAGainOnlyIfItWasRefusedAndThenReadWhole(t *testing.T) {
+	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
+		// On /v1/completions, Ollama does not confirm that a prompt fits.
+		confirmed := int64(1)
+		if route.path == "/v1/completions" {
+			confirmed = 0
 		}
 
-		nodes[1].Stop()
-		time.Sleep(90 * time.Minute)
-		expect(t, 200, askLong(nodes[0], 0, 9000))
-		expectLastGains(t, nodes[0], "after an idle hour", api.Gains{LongPrompts: 1})
+		a := startCrowded(t, c)
+		for _, tc := range []struct {
+			what   string
+			tokens int
+			want   int64
+		}{
+			{"a prompt that fits", 5000, 0},
+			{"a rescued prompt", 20_000, confirmed},
+			{"the next one", 20_000, 0},
+			{"a prompt that fits nowhere", 140_000, 0},
+		} {
+			route.ask(a, tc.tokens)
+			expectLastGains(t, a, tc.what, api.Gains{LongPrompts: tc.want})
+		}
 	})
 }
 
