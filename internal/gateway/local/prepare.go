@@ -53,7 +53,9 @@ func (v *visit) claimUnlessHeld() <-chan struct{} {
 
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	if _, isLoaded := v.loaded(); mayBeHeld && !isLoaded && len(v.e.holds) > 0 {
+	_, isLoaded := v.loaded()
+	needsLoad := !isLoaded || slices.Contains(v.e.reserved, keyOf(v.held))
+	if mayBeHeld && needsLoad && len(v.e.holds) > 0 {
 		return v.e.holds[0]
 	}
 	v.claimant = &claimant{model: v.held}

@@ -24,6 +24,8 @@ const (
 	smallWindow = 16384
 	// muchVRAM is the least gain of free VRAM that is worth a rescue, in bytes.
 	muchVRAM = 1 << 30
+	// idleTimeout is how long a rescue waits for running responses, such as a chat's title.
+	idleTimeout = 3 * time.Second
 	// unloadTimeout bounds the wait for unloads, which another program's response can delay.
 	unloadTimeout = 10 * time.Second
 )
@@ -65,21 +67,24 @@ func freeIn(reading cluster.VRAMReading) (free int64) {
 
 // rescue tries to get a window that holds the prompt, if the entry node has asked for that.
 func (v *visit) rescue() {
-	if !v.mayBeRescued() || !v.beginRescue() {
+	if !v.mayBeRescued() {
 		return
 	}
+
+	began := time.Now()
+	defer func() { v.report.Fit.Loading += time.Since(began) }()
+	v.beginRescue()
+	own, idle, ok := v.awaitIdle(began.Add(idleTimeout))
+	if !ok {
+		return
+	}
+	defer v.e.endReservation()
 
 	// If the client leaves, the models must still come back.
-	began := time.Now()
 	defer func(ctx context.Context) { v.ctx = ctx }(v.ctx)
 	v.ctx = context.WithoutCancel(v.ctx)
-	defer func() { v.report.Fit.Loading += time.Since(began) }()
 
 	tokens := v.Length.Least
-	own, idle, isIdle := v.idleModels()
-	if !isIdle || tokens < own.ContextLength || !v.mayGetMore(idle) {
-		return
-	}
 	v.e.deps.Log.Info("making room for a larger context window", "id", v.Request.ID, "model", v.held.Name, "window", own.ContextLength, "prompt", tokens)
 
 	if small := v.shrinkable(idle); len(small) > 0 {
@@ -108,9 +113,8 @@ func (v *visit) mayBeRescued() bool {
 	return isLeftToOllama && isChat && v.Length.Least < v.held.Trained() && !v.details().hasFixedWindow
 }
 
-// beginRescue waits for other calls' preparations, one of which may be the same rescue, and then holds back all loads. It returns false if
-// the client has left.
-func (v *visit) beginRescue() bool {
+// beginRescue waits for other calls' preparations, one of which may be the same rescue, and then holds back all loads.
+func (v *visit) beginRescue() {
 	v.e.mu.Lock()
 	holds := slices.Clone(v.e.holds)
 	v.e.mu.Unlock()
@@ -119,30 +123,59 @@ func (v *visit) beginRescue() bool {
 	for _, hold := range holds {
 		periodic.Await(v.ctx, hold)
 	}
-	return v.ctx.Err() == nil
 }
 
-// idleModels returns the call's own runner, and the other ones that may be unloaded. isIdle is false unless the model is loaded and no
-// response is running.
-func (v *visit) idleModels() (own cluster.Loaded, others []cluster.Loaded, isIdle bool) {
-	// The refusal itself counts as a use for a moment.
-	isCurrent := v.refresh()
-	if slices.ContainsFunc(v.target.Loaded, cluster.Loaded.IsInUse) {
-		periodic.Sleep(v.ctx, residency.IdleLag)
-		isCurrent = v.refresh()
+// awaitIdle waits until no response is running, and then reserves the runners that the rescue may
+// unload. It returns the call's own and the other ones, or false if a rescue cannot help or must not
+// begin. Other long prompts may still be on their way to a refusal.
+func (v *visit) awaitIdle(deadline time.Time) (own cluster.Loaded, others []cluster.Loaded, ok bool) {
+	for v.refresh() {
+		own, isLoaded := v.loaded()
+		others := v.unloadable()
+		if !isLoaded || v.Length.Least < own.ContextLength || !v.mayGetMore(others) {
+			break
+		}
+		if v.reserveIfIdle(append(slices.Clone(others), own)) {
+			return own, others, true
+		}
+		if time.Now().After(deadline) || !periodic.Sleep(v.ctx, residency.IdleLag) {
+			break
+		}
 	}
+	return own, nil, false
+}
 
+// unloadable returns the other models that a rescue may unload.
+func (v *visit) unloadable() []cluster.Loaded {
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
-	own, isLoaded := v.loaded()
-	others = slices.DeleteFunc(slices.Clone(v.target.Loaded), func(l cluster.Loaded) bool {
+	return slices.DeleteFunc(slices.Clone(v.target.Loaded), func(l cluster.Loaded) bool {
 		key := keyIn(v.target, l)
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		isUnloadedByName := key == keyOf(held) && runsHere(l.Name, held)
 		return key == keyOf(v.held) || v.e.state.IsPinned(key) || !isUnloadedByName
 	})
+}
+
+// reserveIfIdle sets Engines.reserved, unless a response is running or another rescue has begun.
+func (v *visit) reserveIfIdle(models []cluster.Loaded) bool {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
 	isBusy := len(v.e.claimants) > 0 || slices.ContainsFunc(v.target.Loaded, cluster.Loaded.IsInUse)
-	return own, others, isCurrent && isLoaded && !isBusy
+	if isBusy || v.e.reserved != nil {
+		return false
+	}
+
+	for _, l := range models {
+		v.e.reserved = append(v.e.reserved, keyIn(v.target, l))
+	}
+	return true
+}
+
+func (e *Engines) endReservation() {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.reserved = nil
 }
 
 // mayGetMore reports whether a new load without the idle models might hold the prompt.
