@@ -45,11 +45,20 @@ func (e *Engines) Load(ctx context.Context, model string, keepAlive time.Duratio
 	e.refresh(ctx)
 
 	// A runner that was loaded for another model with the same weights has that one's window.
+	key := cluster.CanonicalModel(model)
 	tokens := 0
-	if _, isLoaded := e.main().LoadedModel(cluster.CanonicalModel(model)); isLoaded {
-		tokens = windowToKeep(e.main(), cluster.CanonicalModel(model))
+	if _, isLoaded := e.main().LoadedModel(key); isLoaded {
+		tokens = windowToKeep(e.main(), key)
 	}
-	return e.load(ctx, ownCall{model: model, forCluster: true}, tokens, keepAlive)
+
+	// A client's load may still be running, and this call would then replace its runner.
+	own := ownCall{model: model, forCluster: true}
+	held, _ := e.main().Model(key)
+	if runner := e.status(keyOf(held)); runner.Calls > 0 && !runner.IsCurrent {
+		tokens = runner.NumCtx
+		own.options = runner.Options
+	}
+	return e.load(ctx, own, tokens, keepAlive)
 }
 
 // Unload has the main engine unload a model.
