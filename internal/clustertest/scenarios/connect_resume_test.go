@@ -42,7 +42,7 @@ func TestConnectResumesALongPromptWithoutTruncation(t *testing.T) {
 						t.Errorf("%s truncated %d prompts", n.Name, cut)
 					}
 				}
-			}, func(s *clustertest.Setup) { s.Engine.Truncates = true })
+			}, func(s *clustertest.Setup) { s.Engine.Truncates = true }, contextLength(16384), clustertest.Only("b", contextLength(4096)))
 		})
 	}
 }
@@ -146,10 +146,5 @@ func TestConnectReportsThatTheRestOfAResponseHadATruncatedPrompt(t *testing.T) {
 		if before, after := got.Header.Get("X-Ollamamax-Cut"), truncationOf(got); before != "" || after != "4096" {
 			t.Errorf("X-Ollamamax-Cut is %q at first and %q in the end, want none and 4096", before, after)
 		}
-	}, func(s *clustertest.Setup) {
-		s.Engine.Truncates = true
-		if s.Config.Node.Name != "a" {
-			s.Engine.Context = 4096
-		}
-	})
+	}, func(s *clustertest.Setup) { s.Engine.Truncates = true }, clustertest.Only("a", contextLength(16384)))
 }

@@ -104,11 +104,14 @@ func TestTheNodesOwnReloadKeepsOnlyANamedWindow(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				nodes := c.Start(2, desktop(12), prefersB, func(s *clustertest.Setup) { s.Engine.Length = 200 })
 				a, b := nodes[0], nodes[1]
+				c.Load("m", a)
 				servedBy(t, "b", tc.route.ask(a, 100))
 				b.Engine.TakeVRAM(4 << 30)
 				b.Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultRepeatUntilLoad})
-				a.Ask("POST", tc.route.path, fmt.Sprintf(tc.route.body, "Why is the sky blue?"))
-				time.Sleep(5 * time.Minute)
+				for range 6 {
+					a.Ask("POST", tc.route.path, fmt.Sprintf(tc.route.body, "Why is the sky blue?"))
+					time.Sleep(20 * time.Second)
+				}
 				expectLoads(t, b, tc.want)
 			})
 		})

@@ -7,11 +7,11 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-func TestOwnersGameUnloadsAPreloadWhoseWindowHasGrown(t *testing.T) {
+func TestOwnersGameUnloadsAPreloadThatAClientHasReloaded(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		pc := startPC(c, preloadsM)
 		pc.runAt(0, time.Minute)
-		expectReadWhole(t, pc.Node, 40_000)
+		naming(60_000).expectWhole(t, pc.Node, pc.Node, 40_000)
 		pc.runAt(97, time.Minute)
 		expectInMemory(t, pc.Node, "m", false)
 	})
@@ -35,17 +35,16 @@ func TestOwnersKeepAliveDuringAClientsResponseMakesAModelTheirs(t *testing.T) {
 	}
 }
 
-func TestOwnersGameUnloadsAClientsPinThatTheNodeHasRestored(t *testing.T) {
+func TestOwnersGameUnloadsAClientsPinAfterARescue(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		a := c.Start(1, onGPU(12))[0]
+		a := startCrowded(t, c)
 		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","keep_alive":-1}`))
 		expectReadWhole(t, a, 30_000)
 		time.Sleep(time.Minute)
-		expect(t, 200, a.Generate("other", "x"))
-		time.Sleep(time.Minute)
-		expectInMemory(t, a, "m", true)
+		expectPinned(t, a, "m")
 		expect(t, 200, a.Ask("POST", "/api/v1/nodes/a/reserve", `{"for":"3h"}`))
 		time.Sleep(time.Minute)
 		expectInMemory(t, a, "m", false)
+		expectInMemory(t, a, "title", false)
 	})
 }
