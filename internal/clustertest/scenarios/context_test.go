@@ -185,11 +185,6 @@ func longChat(tokens int, fields string) string {
 	return `{"model":"m",` + fields + `"messages":[` + strings.Join(messages, ",") + `]}`
 }
 
-// chatLasting returns a request whose response takes so many seconds, at one token a second.
-func chatLasting(seconds int) string {
-	return fmt.Sprintf(`{"model":"m","messages":[{"role":"user","content":"Hello"}],"options":{"num_predict":%d}}`, seconds)
-}
-
 // expectReadWhole sends a longChat, and fails the test unless the model reads all of it.
 func expectReadWhole(t *testing.T, n *clustertest.Node, tokens int) {
 	t.Helper()
