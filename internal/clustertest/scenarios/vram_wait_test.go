@@ -32,6 +32,7 @@ func TestAWaitForAnotherModelsResponseIsQueueTime(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				twoModels := func(s *clustertest.Setup) {
 					s.Engine.Models = []enginetest.Model{{Name: "first", Size: 5 << 30}, {Name: "second", Size: 5 << 30}}
+					s.Engine.Context = 4096 // the first model would otherwise fill any GPU
 					s.Engine.LoadTime = loadTime
 					s.Engine.TokenGap = 100 * time.Millisecond
 				}
