@@ -28,7 +28,7 @@ var terminals = map[string]string{
 	"/api/chat":            `"done":true`,
 	"/v1/chat/completions": "data: [DONE]",
 	"/v1/completions":      "data: [DONE]",
-	"/v1/responses":        "event: response.completed",
+	"/v1/responses":        "event: response.incomplete", // the prompts have a limit
 	"/v1/messages":         "event: message_stop",
 }
 

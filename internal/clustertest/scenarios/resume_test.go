@@ -72,12 +72,19 @@ func (s *streams) on(t *testing.T, node string) (n int) {
 func (s *streams) moved(t *testing.T, node string) bool {
 	t.Helper()
 	listed := requests(t, s.entry)
-	for id, first := range s.first {
-		if first == node && (listed[id].Resumes == 0 || listed[id].Node == node) {
+	for _, p := range s.prompts {
+		goesOn := listed[p.ID].Resumes > 0 || isPassedOnWhole(p)
+		if s.first[p.ID] == node && (!goesOn || listed[p.ID].Node == node) {
 			return false
 		}
 	}
 	return true
+}
+
+// isPassedOnWhole reports whether a node sees nothing of a response before its end. After a failure,
+// such a response starts over.
+func isPassedOnWhole(p clienttest.Prompt) bool {
+	return (p.Path == "/v1/messages" || p.Path == "/v1/responses") && strings.Contains(p.Body, `"stream":false`)
 }
 
 // check waits for the responses. Each must equal that of an engine without a node, and no stream may pause for longer than given.
@@ -167,6 +174,9 @@ func TestStreamsAreResumedElsewhereIfOnlyTheEngineDies(t *testing.T) {
 // firstTokenPatience is how long an engine that need not load its model has for the first token.
 const firstTokenPatience = 10 * time.Second
 
+// wholeResponsePatience is how long it has at least for a response that is passed on whole.
+const wholeResponsePatience = 30 * time.Second
+
 func TestARequestFailsOverIfItsEngineFreezesBeforeTheFirstToken(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		nodes := c.Start(3, teller, tokenGap(time.Millisecond), weighted(map[string]float64{"c": 1e-9}), clustertest.Only("a", clustertest.Models()))
@@ -182,7 +192,11 @@ func TestARequestFailsOverIfItsEngineFreezesBeforeTheFirstToken(t *testing.T) {
 		s.check(t, atOnce)
 		for i, r := range s.wait() {
 			after := r.Lines[0].At.Sub(began)
-			if r.Node != "c" || after < firstTokenPatience || after > firstTokenPatience+2*tokenTime {
+			earliest, latest := firstTokenPatience, firstTokenPatience+2*tokenTime
+			if isPassedOnWhole(s.prompts[i]) {
+				earliest, latest = wholeResponsePatience, wholeResponsePatience+time.Second
+			}
+			if r.Node != "c" || after < earliest || after > latest {
 				t.Errorf("%s was answered by %s after %v", s.prompts[i].ID, r.Node, after)
 			}
 		}
