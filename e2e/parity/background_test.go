@@ -158,7 +158,7 @@ func (b backgroundJob) playAndCheck(d *day, id string) (gaveWay bool) {
 	}
 	d.checkResponse(responseAlone, reply, true)
 	d.checkResponse(alone, ours, true)
-	d.checkContinuation(lastOfJob(alone), lastOfJob(ours))
+	d.checkContinuation(job.route, lastOfJob(alone), lastOfJob(ours))
 	hasStartedOver := lastOfJob(ours).Text == lastOfJob(alone).Text
 	switch {
 	case !ours.wasPaused:
@@ -217,7 +217,7 @@ func lastOfJob(o outcome) record {
 }
 
 // checkContinuation checks that the model has finished the job with the same prompt and the same sampling.
-func (d *day) checkContinuation(alone, ours record) {
+func (d *day) checkContinuation(route string, alone, ours record) {
 	if !strings.HasPrefix(ours.Text, alone.Text) {
 		d.broke(otherPrompt, "%s", contrast(alone.Text, ours.Text))
 		return
@@ -229,6 +229,7 @@ func (d *day) checkContinuation(alone, ours record) {
 	isInDocument := strings.Contains(ours.Text[len(alone.Text):], "{")
 	d.excuseSampling(continuationSampling, true, alone, ours, "n_predict", "preserved_tokens")
 	d.excuseSampling(continuationWithoutGrammar, isInDocument, alone, ours, "grammar", "json_schema", "response_format")
+	d.excuseSampling(oldOllamasSampling, d.isOldOllama && strings.HasPrefix(route, "/v1/"), alone, ours, "temperature", "top_p")
 	d.checkSampling(alone, ours)
 }
 

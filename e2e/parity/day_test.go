@@ -20,7 +20,7 @@ type day struct {
 	excuses
 
 	isRepeatable bool // it is played again if it is spoiled, which an example is not
-	hasCounts    bool // Ollama knows _count_only, as it does from 0.41 on
+	isOldOllama  bool // it is of release 0.40
 
 	alone, behind *ollama // behind is the node's
 	node, entry   *node   // they may be the same
@@ -47,7 +47,7 @@ func beginDay(t *testing.T, s setup) *day {
 	}
 	d.alone.serve(s.settings)
 	d.behind.serve(s.settings)
-	d.hasCounts = !strings.Contains(call(http.MethodGet, d.alone.url+"/api/version", "").text, `"0.40.`)
+	d.isOldOllama = strings.Contains(call(http.MethodGet, d.alone.url+"/api/version", "").text, `"0.40.`)
 	d.node = newNode(t, s, d.behind)
 	d.node.serve()
 	d.entry = d.node

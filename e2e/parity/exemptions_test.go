@@ -24,6 +24,8 @@ var (
 		"Ollama's parser for Gemma 4 cannot start in the middle of the thinking, so a job that is paused there starts over.")
 	continuationSampling = exemption.New("requests/continuation-sampling",
 		"A continuation has only the rest of the limit, and may be a raw prompt.")
+	oldOllamasSampling = exemption.New("requests/old-ollamas-sampling",
+		"Ollama 0.40 has sampling defaults of its own on /v1, and a raw continuation gets the model's.")
 	continuationWithoutGrammar = exemption.New("requests/continuation-without-grammar",
 		"A grammar cannot start in the middle of a document.")
 )

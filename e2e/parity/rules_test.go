@@ -108,7 +108,7 @@ func (d *day) checkReading(c *client, r request, alone, ours outcome) {
 // canCheck reports whether Ollama can tell the node that a prompt is too long, without another load.
 func (d *day) canCheck(r request, ours outcome) bool {
 	keepsModel := r.keepAlive != 0 && (r.keepAlive != nil || d.settings.get("OLLAMA_KEEP_ALIVE") != "0")
-	canCount := r.route != completionsRoute && r.imageRoom == 0 && !ours.metOtherModel && d.hasCounts
+	canCount := r.route != completionsRoute && r.imageRoom == 0 && !ours.metOtherModel && !d.isOldOllama
 	return keepsModel && (strings.HasPrefix(r.route, "/api/") || canCount)
 }
 
