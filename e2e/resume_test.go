@@ -54,6 +54,11 @@ func underWay(t *testing.T, m *member) map[string]api.Request {
 	return all
 }
 
+// comesInOnePiece reports whether the entry node gets a prompt's response only at its end. Another node then starts it over.
+func comesInOnePiece(p prompt) bool {
+	return !p.Stream && (p.Path == "/v1/messages" || p.Path == "/v1/responses")
+}
+
 // begun waits until each prompt's response has the given number of pieces. It returns which node generates each response.
 func begun(t *testing.T, entry *member, prompts []prompt, pieces int64) (first map[string]string) {
 	t.Helper()
@@ -63,7 +68,8 @@ func begun(t *testing.T, entry *member, prompts []prompt, pieces int64) (first m
 			if r.Node != "" {
 				first[id] = r.Node
 			}
-			ready[id] = ready[id] || r.Node != "" && r.Pieces >= pieces
+			hasNoPieces := slices.ContainsFunc(prompts, func(p prompt) bool { return p.ID == id && comesInOnePiece(p) })
+			ready[id] = ready[id] || hasNoPieces || r.Node != "" && r.Pieces >= pieces
 		}
 		return len(ready) == len(prompts) && !slices.Contains(slices.Collect(maps.Values(ready)), false)
 	})
@@ -90,7 +96,7 @@ func interrupt(t *testing.T, entry *member, prompts []prompt, pieces int64, fail
 		all := underWay(t, entry)
 		return !slices.ContainsFunc(prompts, func(p prompt) bool {
 			r, listed := all[p.ID]
-			return listed && slices.Contains(failed, s.first[p.ID]) && (r.Resumes == 0 || slices.Contains(failed, r.Node))
+			return listed && slices.Contains(failed, s.first[p.ID]) && (r.Resumes == 0 && !comesInOnePiece(p) || slices.Contains(failed, r.Node))
 		})
 	})
 	return s
@@ -104,8 +110,8 @@ func (s *interrupted) broken(i int) bool {
 
 // mustBeResumed returns how many responses another node must have continued.
 func (s *interrupted) mustBeResumed() (n int) {
-	for i := range s.prompts {
-		if s.broken(i) {
+	for i, p := range s.prompts {
+		if s.broken(i) && !comesInOnePiece(p) {
 			n++
 		}
 	}
