@@ -15,7 +15,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/testenv"
 )
 
-// llama.cpp copies the experts that are in RAM to the GPU once for each batch. A simulated GPU has no real speed, so this counts batches.
+// llama.cpp copies the experts that are in RAM to the GPU once for each batch. A simulated GPU has no real speed, so this compares their sizes.
 func TestFieldGPUWithExpertsInRAM(t *testing.T) {
 	testenv.Tier(t, "e2e")
 	const promptTokens = 12000
@@ -36,9 +36,8 @@ func TestFieldGPUWithExpertsInRAM(t *testing.T) {
 	eventually(t, "the suggestion ends once the tag exists", func() bool { return g.commandForLargerBatch() == "" })
 	larger := g.prefill("m:b2048", promptTokens)
 
-	// Ollama's own batches have 1,024 tokens. The last one is partial, so the counts are rounded up.
-	if want := (usual.batches + 1) / 2; larger.batches != want {
-		t.Errorf("got %d batches with the new tag and %d without it, want %d", larger.batches, usual.batches, want)
+	if usual.batch != 1024 || larger.batch != 2048 {
+		t.Errorf("got batches of %d tokens with the new tag and of %d without it, want 2048 and 1024", larger.batch, usual.batch)
 	}
 	if larger.entry.ContextLength != usual.entry.ContextLength {
 		t.Errorf("got a window of %d with the new tag, want %d as without it", larger.entry.ContextLength, usual.entry.ContextLength)
@@ -72,8 +71,8 @@ func (g *gpuNode) commandForLargerBatch() string {
 }
 
 type prefillOnGPU struct {
-	batches, computeMiB int            // from llama.cpp's log
-	entry               cluster.Loaded // the node's
+	batch, computeMiB int            // from llama.cpp's log
+	entry             cluster.Loaded // the node's
 }
 
 // prefill sends a long prompt through the node to a model that does not fit into VRAM, and checks the node's verdict on its load.
@@ -93,16 +92,16 @@ func (g *gpuNode) prefill(model string, tokens int) (p prefillOnGPU) {
 	p.entry = g.awaitVerdict()
 
 	log := g.lastLoadsLog()
-	p.batches = strings.Count(log, "cached n_tokens = ") // llama.cpp logs this before each batch of a prompt
-	buffer := computeBuffer.FindStringSubmatch(log)
-	if p.batches == 0 || buffer == nil {
-		g.t.Fatalf("got %d batches and the compute buffer %q from llama.cpp's log, want both", p.batches, buffer)
+	batch, buffer := batchArgument.FindStringSubmatch(log), computeBuffer.FindStringSubmatch(log)
+	if batch == nil || buffer == nil {
+		g.t.Fatalf("got the batch size %q and the compute buffer %q from the log, want both", batch, buffer)
 	}
+	p.batch, _ = strconv.Atoi(batch[1])
 	p.computeMiB, _ = strconv.Atoi(buffer[1]) // they are digits
 
 	onGPU := int64(g.runnerMiB() - driverMiB)
-	g.t.Logf("%s: %d batches in a window of %d; %d MiB on the GPU, with a compute buffer of %d | node: %s, %d of %d MiB",
-		model, p.batches, p.entry.ContextLength, onGPU, p.computeMiB, p.entry.Fit, p.entry.VRAM>>20, p.entry.Size>>20)
+	g.t.Logf("%s: batches of %d in a window of %d; %d MiB on the GPU, with a compute buffer of %d | node: %s, %d of %d MiB",
+		model, p.batch, p.entry.ContextLength, onGPU, p.computeMiB, p.entry.Fit, p.entry.VRAM>>20, p.entry.Size>>20)
 
 	wrongBy := p.entry.VRAM>>20 - onGPU
 	if p.entry.Fit != cluster.Spilled || max(wrongBy, -wrongBy) > mostWrongMiB {
