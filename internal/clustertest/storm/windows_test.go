@@ -175,26 +175,26 @@ func (s *storm) checkLoads(m *member) {
 	}
 	for id, windows := range byRequest {
 		s.count(fmt.Sprint("loads for a request: ", len(windows)))
-		if most := maxLoads + s.resumesOn(m, id); len(windows) > most {
+		if most := maxLoads + s.repeatsOn(m, id); len(windows) > most {
 			s.t.Errorf("%s has made %s load the windows %v, want at most %d", id, m.name, windows, most)
 		}
 	}
 }
 
-// resumesOn returns how many responses an engine has begun for a request after its first one. Each may find its model evicted.
-func (s *storm) resumesOn(m *member, id string) int {
+// repeatsOn returns how often an engine has got a request again, as after a pause or a fault. Each time, its model may have been evicted.
+func (s *storm) repeatsOn(m *member, id string) int {
 	x := s.exchanges[id]
 	if x == nil {
 		return 0
 	}
 
-	responses := 0
+	attempts := 0
 	for _, v := range x.visits {
-		if v.engine == m.index && v.responds() {
-			responses++
+		if v.engine == m.index && !v.measures() {
+			attempts++
 		}
 	}
-	return max(responses-1, 0)
+	return max(attempts-1, 0)
 }
 
 // judgeLength requires that a prompt is truncated or refused only if no node holds it. During a fault, the holder may be out of reach,
