@@ -8,7 +8,6 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
-	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -57,7 +56,7 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 	}
 
 	fit.Window = v.knownWindow()
-	fit.Whole = v.surelyFits(cmp.Or(fit.Window, LeastWindow))
+	fit.Whole = v.surelyFits(v.sureWindow())
 	if fit.Whole || !v.mustCheck() {
 		return v.sendAndJudge(v.withUsage(), false)
 	}
@@ -65,10 +64,10 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 	switch {
 	case fit.Window > 0 && v.Length.Least >= fit.Window:
 		return v.refusal(v.Length.Least), nil
-	case v.refusesByItself():
-		return v.sendAndJudge(v.withUsage(), true)
 	case v.isNative():
 		return v.sendAndJudge(v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false"))), true)
+	case v.Fields.ExpectsRefusal() && !v.target.Engine.PredatesFitting():
+		return v.sendAndJudge(v.withUsage(), true)
 	}
 
 	if tokens := v.measure(); fit.Window > 0 && tokens >= fit.Window {
@@ -77,15 +76,19 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 	return v.sendAndJudge(v.withUsage(), false)
 }
 
+// sureWindow returns the least window that the call gets. If its model is evicted first, Ollama chooses anew.
+func (v *visit) sureWindow() int {
+	window := cmp.Or(v.report.Fit.Window, LeastWindow)
+	if v.namedWindow() == 0 && v.mayBeEvicted() {
+		return min(window, cluster.UsualContext)
+	}
+	return window
+}
+
 // mustCheck reports whether a long prompt is to be refused. That is not worth a second load if no other engine could take the prompt.
 func (v *visit) mustCheck() bool {
 	isOnlyReplica := len(v.e.deps.View().Replicas(v.Request.Key())) <= 1
 	return v.Length.IfTooLong != LeaveToEngine && !(isOnlyReplica && v.unloadsAfterwards())
-}
-
-// refusesByItself reports whether Ollama refuses the call as it is if its prompt is too long.
-func (v *visit) refusesByItself() bool {
-	return v.Fields.Has(dialect.NoTruncation) || (v.Fields.ExpectsRefusal() && !v.target.Engine.PredatesFitting())
 }
 
 // sendAndJudge sends the prompt, and completes v.report.Fit. isRefusable says that the engine refuses it if it is too long. The node's
@@ -99,8 +102,8 @@ func (v *visit) sendAndJudge(out *http.Request, isRefusable bool) (*http.Respons
 	fit := &v.report.Fit
 	if resp.StatusCode == http.StatusOK {
 		fit.Whole = fit.Whole || isRefusable
-		if !fit.Whole && fit.Window == 0 {
-			fit.Window = v.listedWindow()
+		if !fit.Whole && v.namedWindow() == 0 {
+			fit.Window = cmp.Or(v.listedWindow(), fit.Window)
 		}
 		return resp, nil
 	}

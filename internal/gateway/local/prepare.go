@@ -65,18 +65,20 @@ func (v *visit) claimUnlessHeld() <-chan struct{} {
 
 // mayPrepare reports whether the model would stay loaded between a preparation and the prompt.
 func (v *visit) mayPrepare() bool {
-	if !hasLocalRunner(&v.held) || v.unloadsAfterwards() {
-		return false
-	}
+	return hasLocalRunner(&v.held) && !v.unloadsAfterwards() && !v.mayBeEvicted()
+}
+
+// mayBeEvicted reports whether a call for another model may be waiting in Ollama for the memory of this call's model.
+func (v *visit) mayBeEvicted() bool {
 	// The node does not follow the calls of an added Ollama.
 	if v.call == nil {
-		return true
+		return false
 	}
 
 	v.e.mu.Lock()
 	defer v.e.mu.Unlock()
 	usesOtherModel := func(c *claimant) bool { return keyOf(c.model) != v.call.Key }
-	return !v.e.state.IsLoading() || !slices.ContainsFunc(v.e.claimants, usesOtherModel)
+	return v.e.state.IsLoading() && slices.ContainsFunc(v.e.claimants, usesOtherModel)
 }
 
 // holdLoads makes the calls that would load a model wait, until releaseLoads.
