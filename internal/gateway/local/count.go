@@ -18,8 +18,8 @@ func (v *visit) measure() int {
 	fit := &v.report.Fit
 
 	// Only a loaded model can count, and its last window says nothing about the next one.
-	mayBeTooLong := !v.surelyFits(cmp.Or(fit.Window, cluster.UsualContext))
-	needsLoad := (fit.Window == 0 || v.isLoadDue()) && v.generates() && mayBeTooLong
+	mayBeTooLong := v.generates() && !v.surelyFits(cmp.Or(fit.Window, cluster.UsualContext))
+	needsLoad := (fit.Window == 0 || v.isLoadDue()) && mayBeTooLong
 	if needsLoad && v.mayPrepare() {
 		v.loadAhead()
 		fit.Window = v.knownWindow()

@@ -110,7 +110,8 @@ func (v *visit) mayBeRescued() bool {
 	}
 	isLeftToOllama := !v.Fields.Has(dialect.OwnContext | dialect.Truncation)
 	isChat := v.generates() && hasLocalRunner(&v.held)
-	return isLeftToOllama && isChat && v.Length.Least < v.held.Trained() && !v.details().hasFixedWindow
+	couldHelp := isLeftToOllama && isChat && v.Length.Least < v.held.Trained()
+	return couldHelp && !v.details().hasFixedWindow
 }
 
 // beginRescue waits for other calls' preparations, one of which may be the same rescue, and then holds back all loads.
