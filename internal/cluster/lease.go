@@ -61,6 +61,8 @@ type Detour string
 const (
 	// ResumesJob continues a background job that was paused.
 	ResumesJob Detour = "resumes"
+	// AsksAboutJob has the prompt of a running job rendered. The node refuses it if it might load the model.
+	AsksAboutJob Detour = "asks"
 	// Explores finds out the speed of an engine.
 	Explores Detour = "explores"
 	// ExploresBesidePin is Explores for a model that another engine keeps pinned, so that the request's keep_alive need not apply.

@@ -79,7 +79,7 @@ const (
 	Variant                          // the request names a runner
 	Shift                            // it has the field "shift", for which Ollama may reload the model
 	Truncation                       // the client asks to truncate a prompt that is too long
-	NoTruncation                     // the client forbids that, or only wants the prompt rendered
+	OnlyRenders                      // the client wants the rendered prompt instead of a response
 	NoKeepAlive                      // the engine is to unload the model afterwards
 	OwnKeepAlive                     // keep_alive, with any value
 	MoreThanUnload                   // a field that could make an engine generate
@@ -237,11 +237,10 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 	case "truncate":
 		// Only Ollama's own routes read this field.
 		r.set(Truncation, native && value.IsTrue())
-		r.add(NoTruncation, native && value.IsFalse())
 	case "truncation":
 		r.set(Truncation, r.Route == ResponsesRoute && value.Inside().Is("auto"))
 	case "_debug_render_only":
-		r.add(NoTruncation, value.IsTrue())
+		r.add(OnlyRenders, value.IsTrue())
 	case "max_tokens", "max_completion_tokens", "max_output_tokens":
 		// Ollama's own routes ignore these fields.
 		if !native {

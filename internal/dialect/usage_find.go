@@ -19,17 +19,6 @@ func findUsage(part []byte) Usage {
 // FindInputTokens returns the token count of a response that generates no text, such as embeddings.
 func FindInputTokens(body []byte) int { return lastCount(body, "prompt_eval_count", "prompt_tokens") }
 
-// FindPromptTokens returns the length of the prompt, with its cached tokens, at the end of a response on /v1. It returns 0 unless the
-// response is complete, because a stream may begin with an estimate.
-func FindPromptTokens(end []byte) int {
-	var ev Event
-	readUsage(lastMember(end, "usage"), &ev)
-	if ev.Output == 0 {
-		return 0
-	}
-	return ev.Prompt
-}
-
 // FindCachedUsage returns the token counts at the end of a complete response. It returns zeros unless they include the cached tokens.
 func FindCachedUsage(end []byte) Usage {
 	if cached := lastMember(end, "prompt_eval_cached_count"); cached != nil {

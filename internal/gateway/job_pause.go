@@ -167,6 +167,7 @@ type continuable struct{ thinking, text bool }
 func (s *stream) askWhatContinues() *continuable {
 	var can continuable
 	r := s.resumerAfterPause()
+	r.detour = cluster.AsksAboutJob
 	if len(s.text) == 0 {
 		can.thinking = r.canContinue(s.current.lease)
 

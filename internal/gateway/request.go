@@ -26,7 +26,8 @@ type request struct {
 
 	aliasThink dialect.Think // the alias's default for thinking, which text and body lack; see withAliasThink
 
-	length local.Length // for the engine's node
+	detour cluster.Detour // if it differs from the exchange's
+	length local.Length   // for the engine's node
 
 	turn *cluster.Turn   // nil unless the prompt's KV cache may be saved
 	view *cluster.View   // the View in which the model was looked up, or nil

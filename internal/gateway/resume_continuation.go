@@ -67,6 +67,8 @@ type resumer struct {
 	mayStartOver bool   // the client has nothing yet
 	onLoaded     func() // is called when the engine has rendered a prompt, for which it loads the model; may be nil
 
+	detour cluster.Detour // of its side requests
+
 	neededWindow int // in a smaller context window, the present engine must confirm the whole prompt
 	truncatedTo  int // the smaller window to which the present engine has truncated the prompt, or 0
 }

@@ -276,5 +276,6 @@ func (r *resumer) promptRequest(path string, body rawjson.Pieces) *request {
 func (r *resumer) sideRequest(path string, body rawjson.Pieces) *request {
 	d := r.req.derive(path, body)
 	d.turn = nil
+	d.detour = r.detour
 	return d.done()
 }

@@ -281,3 +281,23 @@ func TestAnErrorThatQuotesTheClientSaysNothingAboutTheWindow(t *testing.T) {
 		expectLoads(t, a, "m")
 	})
 }
+
+func TestAWindowThatAnotherClientHasNamedDoesNotVouchForAPrompt(t *testing.T) {
+	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
+		a := c.Start(1, desktop(8))[0]
+		expect(t, 200, nativeChat.with(`"options":{"num_ctx":131072},`).ask(a, 10))
+		route.expectTooLong(t, a, a, 25_000)
+	})
+}
+
+func TestAGuestsReloadForToolsKeepsThePin(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, desktop(7))[0]
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","keep_alive":-1}`))
+		time.Sleep(time.Minute)
+		withKey(t, a, "ann", "user").call("POST", "/api/chat", nativeChat.with(withTools).bodyOf(10))
+		time.Sleep(time.Minute)
+		expectLoads(t, a, "m m:16384")
+		expectPinned(t, a, "m")
+	})
+}

@@ -338,3 +338,43 @@ func TestAWindowIsRescuedAfterARestartOfTheNode(t *testing.T) {
 		expectLoads(t, a, rescued)
 	})
 }
+
+func TestARescueThatAGameHasSpoiledIsTriedAgainAnotherDay(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := startCrowded(t, c, func(s *clustertest.Setup) { s.Engine.Models[2].NumCtx = 131072 })
+		a.Engine.TakeVRAM(4 << 30)
+		nativeChat.expectTooLong(t, a, a, 30_000)
+
+		a.Engine.TakeVRAM(0)
+		time.Sleep(24 * time.Hour)
+		askForTitle(t, a)
+		nativeChat.expectWhole(t, a, a, 30_000)
+	})
+}
+
+func TestAGuestsRescueLeavesALongKeepAliveAlone(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := startCrowded(t, c)
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"title","keep_alive":"24h"}`))
+		if status, body := withKey(t, a, "ann", "user").call("POST", "/api/chat", nativeChat.bodyOf(45_000)); status != 200 {
+			t.Errorf("got status %d and %.200s, want a response", status, body)
+		}
+		expectLoads(t, a, "title m")
+	})
+}
+
+func TestAnOverlongChatCostsNoLoadBesideAJobThatEvictsIt(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, desktop(8), slowLoads, func(s *clustertest.Setup) { s.Engine.Models[1].Size = 5 << 30 })[0]
+		var job sync.WaitGroup
+		job.Go(func() {
+			for range 6 {
+				expect(t, 200, a.Generate("other", "a"))
+			}
+		})
+		time.Sleep(time.Second)
+		expect(t, 200, nativeChat.ask(a, 30_000))
+		job.Wait()
+		expectLoads(t, a, "other m other")
+	})
+}

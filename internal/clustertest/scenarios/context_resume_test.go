@@ -16,6 +16,7 @@ func TestASmallerWindowResumesAChatOnlyIfItHoldsWhatTheFirstOneHasRead(t *testin
 	for name, tc := range map[string]struct {
 		route, body string
 		isCold      bool // the successor has not loaded the model, and its last window was small
+		viaThird    bool // a node without the model is the entry node
 		resumes     bool
 	}{
 		"it fits":               {route: "/api/chat", body: longChat(12_000, ""), resumes: true},
@@ -24,6 +25,8 @@ func TestASmallerWindowResumesAChatOnlyIfItHoldsWhatTheFirstOneHasRead(t *testin
 		"it fits a new load":    {route: "/api/chat", body: longChat(12_000, ""), isCold: true, resumes: true},
 		"a new load on /v1":     {route: "/v1/chat/completions", body: longChat(12_000, `"stream":true,`), isCold: true, resumes: true},
 		"it is too long":        {route: "/api/chat", body: longChat(25_000, "")},
+		"a third node asks":     {route: "/api/chat", body: longChat(25_000, ""), viaThird: true},
+		"a third node on /v1":   {route: "/v1/chat/completions", body: longChat(25_000, `"stream":true,`), viaThird: true},
 		"it is too long on /v1": {route: "/v1/chat/completions", body: longChat(25_000, `"stream":true,`)},
 		"too long for a load":   {route: "/api/chat", body: longChat(25_000, ""), isCold: true},
 		"one byte a token":      {route: "/api/chat", body: strings.ReplaceAll(longChat(22_000, ""), " the", " ")},
@@ -34,6 +37,10 @@ func TestASmallerWindowResumesAChatOnlyIfItHoldsWhatTheFirstOneHasRead(t *testin
 				long := func(s *clustertest.Setup) { s.Engine.Length = 40 }
 				nodes := c.Start(2, desktop(12), clustertest.Only("b", desktop(8)), tokenGap(time.Second), long)
 				a, b := nodes[0], nodes[1]
+				entry := a
+				if tc.viaThird {
+					entry = c.Add(clustertest.Models("other"))
+				}
 
 				// Only b is there for the first prompt, and only a for the second.
 				a.StopEngine()
@@ -49,7 +56,7 @@ func TestASmallerWindowResumesAChatOnlyIfItHoldsWhatTheFirstOneHasRead(t *testin
 				b.StopEngine()
 				time.Sleep(time.Minute)
 
-				response := send(t, a, "long", tc.route, tc.body)
+				response := send(t, entry, "long", tc.route, tc.body)
 				time.Sleep(10 * time.Second)
 				b.StartEngine()
 				time.Sleep(20 * time.Second)

@@ -41,7 +41,7 @@ func (v *visit) measure() int {
 // A count takes no slot, and leaves the KV cache alone.
 func (v *visit) count() (tokens, window int) {
 	// Ollama counts no images.
-	isText := v.generates() && v.Request.Images == 0
+	isText := v.generates() && v.Request.Images == 0 && v.Request.Path != dialect.GenerateRoute
 	canCount := isText && v.Body.Len() <= maxConverted && !v.target.Engine.PredatesFitting()
 	_, isLoaded := v.loaded()
 	if !canCount || !isLoaded || !v.mayPrepare() {

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/dialect"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -65,7 +66,7 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 	case fit.Window > 0 && v.Length.Least >= fit.Window:
 		return v.refusal(v.Length.Least), nil
 	case v.isNative():
-		return v.sendAndJudge(v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false"))), true)
+		return v.sendWithoutTruncation()
 	case v.Fields.ExpectsRefusal() && !v.target.Engine.PredatesFitting():
 		return v.sendAndJudge(v.withUsage(), true)
 	}
@@ -74,6 +75,19 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 		return v.refusal(tokens), nil
 	}
 	return v.sendAndJudge(v.withUsage(), false)
+}
+
+// sendWithoutTruncation sends a call of Ollama's own API so that a long prompt is refused. Ollama does that only once the call has a slot,
+// which it would then have to wait for again. So a prompt that is probably too long is counted first.
+func (v *visit) sendWithoutTruncation() (*http.Response, error) {
+	fit := &v.report.Fit
+	if fit.Window > 0 && v.Request.Tokens(dialect.BytesPerToken) >= fit.Window {
+		if tokens, window := v.count(); window > 0 && tokens >= window {
+			fit.Window = window
+			return v.refusal(tokens), nil
+		}
+	}
+	return v.sendAndJudge(v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false"))), true)
 }
 
 // sureWindow returns the least window that the call gets. If its model is evicted first, Ollama chooses anew.
@@ -88,7 +102,7 @@ func (v *visit) sureWindow() int {
 // mustCheck reports whether a long prompt is to be refused. That is not worth a second load if no other engine could take the prompt.
 func (v *visit) mustCheck() bool {
 	isOnlyReplica := len(v.e.deps.View().Replicas(v.Request.Key())) <= 1
-	return v.Length.IfTooLong != LeaveToEngine && !(isOnlyReplica && v.unloadsAfterwards())
+	return v.Length.IfTooLong != LeaveToEngine && !(isOnlyReplica && (v.unloadsAfterwards() || v.mayBeEvicted()))
 }
 
 // sendAndJudge sends the prompt, and completes v.report.Fit. isRefusable says that the engine refuses it if it is too long. The node's

@@ -71,14 +71,25 @@ func (v *visit) mayPrepare() bool {
 // mayBeEvicted reports whether a call for another model may be waiting in Ollama for the memory of this call's model.
 func (v *visit) mayBeEvicted() bool {
 	// The node does not follow the calls of an added Ollama.
-	if v.call == nil {
+	return v.call != nil && v.e.isLoadingBeside(v.call.Key)
+}
+
+// isLoadingBeside reports whether a load may be under way while a call uses another runner than the given one.
+func (e *Engines) isLoadingBeside(key string) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	usesOtherModel := func(c *claimant) bool { return keyOf(c.model) != key }
+	return e.state.IsLoading() && slices.ContainsFunc(e.claimants, usesOtherModel)
+}
+
+// missesJob reports whether the call asks about a job whose model is idle again, or has to make room. It would then cause a load.
+func (v *visit) missesJob() bool {
+	if v.Detour != cluster.AsksAboutJob || !v.goesToMainOllama() || v.target.Engine.PredatesFitting() {
 		return false
 	}
-
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	usesOtherModel := func(c *claimant) bool { return keyOf(c.model) != v.call.Key }
-	return v.e.state.IsLoading() && slices.ContainsFunc(v.e.claimants, usesOtherModel)
+	v.refresh()
+	loaded, _ := v.loaded()
+	return !loaded.IsInUse() || v.e.isLoadingBeside(keyOf(v.held))
 }
 
 // holdLoads makes the calls that would load a model wait, until releaseLoads.

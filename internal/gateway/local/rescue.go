@@ -1,6 +1,7 @@
 package local
 
 import (
+	"cmp"
 	"context"
 	"math"
 	"slices"
@@ -28,6 +29,8 @@ const (
 	idleTimeout = 3 * time.Second
 	// unloadTimeout bounds the wait for unloads, which another program's response can delay.
 	unloadTimeout = 10 * time.Second
+	// resultLasts is how long a rescue that has not helped rules out the next one. A game or a pinned model may have been in its way.
+	resultLasts = time.Hour
 )
 
 // room is what is known of the memory in which a runner's windows were fitted. Engines.mu guards it.
@@ -35,9 +38,15 @@ type room struct {
 	window    int   // the loaded one
 	leastFree int64 // the least free VRAM since its load
 
-	afterShrinking int   // the window that the last step 1 has given, or 0
-	afterUnloading int   // the same for step 2
-	freeAfterwards int64 // the VRAM that was free after that step 2
+	rescued rescued
+}
+
+// rescued is what the last rescues have given.
+type rescued struct {
+	at             time.Time // when the last one began
+	afterShrinking int       // the window that the last step 1 has given, or 0
+	afterUnloading int       // the same for step 2
+	freeAfterwards int64     // the VRAM that was free after that step 2
 }
 
 // follow records a loaded window, and what the GPUs' drivers have reported last.
@@ -51,9 +60,13 @@ func (r *room) follow(window int, reading cluster.VRAMReading) {
 
 // mayHold reports whether a new load might hold so many tokens. wasCrowded says that the window was fitted beside models that can go.
 func (r *room) mayHold(tokens int, wasCrowded bool, reading cluster.VRAMReading) bool {
-	hasFailedBefore := r.afterUnloading > 0 && tokens >= r.afterUnloading
+	if time.Since(r.rescued.at) > resultLasts {
+		r.rescued = rescued{}
+	}
+
+	hasFailedBefore := r.rescued.afterUnloading > 0 && tokens >= r.rescued.afterUnloading
 	if hasFailedBefore {
-		return freeIn(reading) > r.freeAfterwards+muchVRAM
+		return freeIn(reading) > r.rescued.freeAfterwards+muchVRAM
 	}
 	return wasCrowded || freeIn(reading) > r.leastFree+muchVRAM
 }
@@ -65,12 +78,20 @@ func freeIn(reading cluster.VRAMReading) (free int64) {
 	return free
 }
 
-// rescue tries to get a window that holds the prompt, if the entry node has asked for that.
-func (v *visit) rescue() {
-	if !v.mayBeRescued() {
-		return
+// rescue reports whether the model has a window for the refused prompt, or has got one. It sets v.report.Fit.Window.
+func (v *visit) rescue() (mayFit bool) {
+	if v.mayBeRescued() {
+		v.makeRoom()
 	}
 
+	v.updateTarget()
+	loaded, _ := v.loaded()
+	v.report.Fit.Window = cmp.Or(v.namedWindow(), loaded.ContextLength)
+	return v.Length.Least < v.report.Fit.Window
+}
+
+// makeRoom takes the two steps, as far as they may help.
+func (v *visit) makeRoom() {
 	began := time.Now()
 	defer func() { v.report.Fit.Loading += time.Since(began) }()
 	v.beginRescue()
@@ -85,11 +106,12 @@ func (v *visit) rescue() {
 	v.ctx = context.WithoutCancel(v.ctx)
 
 	tokens := v.Length.Least
+	v.updateRoom(func(r *room) { r.rescued.at = began })
 	v.e.deps.Log.Info("making room for a larger context window", "id", v.Request.ID, "model", v.held.Name, "window", own.ContextLength, "prompt", tokens)
 
 	if small := v.shrinkable(idle); len(small) > 0 {
 		window := v.refit(own, small, true)
-		v.updateRoom(func(r *room) { r.afterShrinking = window })
+		v.updateRoom(func(r *room) { r.rescued.afterShrinking = window })
 		if tokens < window {
 			return
 		}
@@ -98,14 +120,14 @@ func (v *visit) rescue() {
 	window := v.refit(own, idle, false)
 	free := freeIn(v.readVRAM())
 	v.updateRoom(func(r *room) {
-		r.afterUnloading = max(window, 1)
-		r.freeAfterwards = free
+		r.rescued.afterUnloading = max(window, 1)
+		r.rescued.freeAfterwards = free
 	})
 }
 
 // mayBeRescued reports whether Ollama fits the call's window into the free memory, and the model could read the whole prompt.
 func (v *visit) mayBeRescued() bool {
-	if v.Length.IfTooLong != Rescue || !v.goesToMainOllama() || v.target.Engine.PredatesFitting() {
+	if !v.goesToMainOllama() || v.target.Engine.PredatesFitting() {
 		return false
 	}
 	isLeftToOllama := !v.Fields.Has(dialect.OwnContext | dialect.Truncation)
@@ -154,7 +176,9 @@ func (v *visit) unloadable() []cluster.Loaded {
 		key := keyIn(v.target, l)
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		isUnloadedByName := key == keyOf(held) && runsHere(l.Name, held)
-		return key == keyOf(v.held) || v.e.state.IsPinned(key) || !isUnloadedByName
+		// A guest shortens nobody's keep-alive.
+		isKept := v.e.state.IsPinned(key) || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
+		return key == keyOf(v.held) || isKept || !isUnloadedByName
 	})
 }
 
@@ -191,7 +215,7 @@ func (v *visit) mayGetMore(idle []cluster.Loaded) (may bool) {
 // shrinkable returns the models for step 1. There are none if that step has given too little before.
 func (v *visit) shrinkable(idle []cluster.Loaded) []cluster.Loaded {
 	var window int
-	v.updateRoom(func(r *room) { window = r.afterShrinking })
+	v.updateRoom(func(r *room) { window = r.rescued.afterShrinking })
 	if window > 0 && v.Length.Least >= window {
 		return nil
 	}

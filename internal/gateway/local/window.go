@@ -19,7 +19,7 @@ func (v *visit) namedWindow() int {
 // hasOtherWindow reports whether the model is loaded with a window that the call may not get.
 func (v *visit) hasOtherWindow() bool {
 	loaded, isLoaded := v.loaded()
-	return isLoaded && loaded.ContextLength != cmp.Or(v.namedWindow(), v.held.Context, loaded.ContextLength)
+	return isLoaded && loaded.ContextLength != cmp.Or(v.namedWindow(), v.held.Context)
 }
 
 // knownWindow returns the window that the call gets, or 0 if only Ollama's next load will tell.

@@ -138,9 +138,9 @@ func (e Checked) apply(s *State, now time.Time) {
 	}
 }
 
-// lacks reports whether a runner has another keep-alive than its pending one.
+// lacks reports whether a runner has a shorter keep-alive than its pending one.
 func (r *runner) lacks(pending time.Duration) bool {
-	return pending > 0 && Rounded(pending) != r.KeepAlive
+	return pending > 0 && Rounded(pending) > r.KeepAlive
 }
 
 // mayReturn reports whether a model that is gone is loaded again. It may displace the model that has evicted it, but not one that has been
