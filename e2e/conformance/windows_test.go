@@ -47,10 +47,22 @@ var windowFacts = []fact{
 		o.wantShownWindow(tiny, 0)
 		o.wantShownWindow(limited, limitedContext)
 	}},
+	{"/api/show has no serving length for a fitted window", since041, machine{}, servesWith(tiny, 0)},
+	{"/api/show has the length of OLLAMA_CONTEXT_LENGTH", since041, machine{contextLength: 2048}, servesWith(tiny, 2048)},
+	{"/api/show has the length of a Modelfile", since041, machine{contextLength: 2048}, servesWith(limited, limitedContext)},
 	{"the default window is 4096", before041, machine{vramMiB: 12288}, func(t *testing.T, o *ollama) {
 		o.succeed("/api/chat", chat(large, "x").with(withTools))
 		o.wantWindow(large, 4096)
 	}},
+}
+
+// servesWith returns a check of the window that /api/show says a model's owner has set.
+func servesWith(model string, want int64) func(*testing.T, *ollama) {
+	return func(t *testing.T, o *ollama) {
+		if got := o.succeed("/api/show", object{"model": model}).get("serving_context_length").Int(); got != want {
+			t.Errorf("got a serving_context_length of %d, want %d", got, want)
+		}
+	}
 }
 
 func checkWindowAfterGame(t *testing.T, o *ollama) {
