@@ -7,7 +7,7 @@ import (
 )
 
 // reportEnd tells Deps.NoteRequest that a prompt has ended, and whether its response was garbage: one token, repeated again and again.
-// That also covers clients that do not stream, because their responses are aggregated from streams.
+// That also covers clients that do not stream, as far as their responses are aggregated from streams.
 func (j *job) reportEnd() {
 	if j.g.deps.NoteRequest == nil || j.req.PromptBytes == 0 {
 		return

@@ -13,6 +13,9 @@ import (
 // minLoadMS distinguishes a real load from Ollama's check of a loaded model, which it also reports as load time.
 const minLoadMS = 500
 
+// minWaitInside is more than the network and the engine's tokenizer add to a request.
+const minWaitInside = time.Second
+
 // phases are the timings of the engine that finished a response. A zero means that the value was not reported.
 type phases struct {
 	load, prompt, generate time.Duration
@@ -95,6 +98,10 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		p.generate = max(p.generate, generating)
 		// Without a stream, the first token arrives with the last, so its time is derived from the engine's timings.
 		first = min(cmp.Or(first, took), took-p.generate)
+		// An engine's timings leave out the wait for its slot.
+		if waitInside := first - queue - p.load - p.prompt; x.attempts == 1 && waitInside >= minWaitInside {
+			queue += waitInside
+		}
 	case first > 0 && x.progress.tokens.Load() > 0:
 		// The engine has reported no timings, so those that the gateway has measured on the stream stand in.
 		p.prompt = first - queue - p.load

@@ -51,7 +51,8 @@ func TestACheckAddsOnlyTruncateOrACount(t *testing.T) {
 	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
 		var got []string
 		a := c.Start(1, desktop(12), recording(&got))[0]
-		c.Load("m", a)
+		expect(t, 200, nativeChat.ask(a, 10))
+		got = nil
 		route.expectWhole(t, a, a, 30_000)
 
 		want := route.path + route.bodyOf(30_000)
@@ -285,7 +286,7 @@ func TestAnErrorThatQuotesTheClientSaysNothingAboutTheWindow(t *testing.T) {
 func TestAWindowThatAnotherClientHasNamedDoesNotVouchForAPrompt(t *testing.T) {
 	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
 		a := c.Start(1, desktop(8))[0]
-		expect(t, 200, nativeChat.with(`"options":{"num_ctx":131072},`).ask(a, 10))
+		expect(t, 200, nativeChat.with(`"options":{"num_ctx":120000},`).ask(a, 10))
 		route.expectTooLong(t, a, a, 25_000)
 	})
 }

@@ -79,7 +79,10 @@ func TestGarbageCostsOneResponseAndNoPinInDrawnClusters(t *testing.T) {
 				draw := rand.New(rand.NewPCG(uint64(seed), 1))
 				nodes := c.Start(2+draw.IntN(2), prefersB)
 				b := nodes[1]
-				user := chatter{t, nodes[draw.IntN(len(nodes))], clienttest.Routes[seed/2], seed%2 == 0}
+				route := clienttest.Routes[seed/2]
+				// Without a stream, the bodies of these two routes pass through unread.
+				streams := seed%2 == 0 || route == "/v1/messages" || route == "/v1/responses"
+				user := chatter{t, nodes[draw.IntN(len(nodes))], route, streams}
 				pinnedBy := []string{"nobody", "owner", "client"}[draw.IntN(3)]
 				loadCures := draw.IntN(2) == 0
 				t.Logf("%d nodes, entry %s, pinned by %s, a load cures: %v", len(nodes), user.entry.Name, pinnedBy, loadCures)

@@ -9,6 +9,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tidwall/gjson"
+
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 	"github.com/ollamamax/ollamamax/internal/clustertest/clienttest"
 	"github.com/ollamamax/ollamamax/internal/engine/enginetest"
@@ -131,6 +133,23 @@ func TestSlotsAreFoundAfterOllamaIsDowngradedAndUpdated(t *testing.T) {
 			if got, want := readings.Load() > 0, version == enginetest.NewestVersion; got != want {
 				t.Errorf("Ollama %s: got %d requests for /metrics, want some: %t", version, readings.Load(), want)
 			}
+		}
+	})
+}
+
+func TestAWaitForASlotInsideOllamaIsQueueTime(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, onGPU(12), tokenGap(time.Second), func(s *clustertest.Setup) { s.Engine.Length = 40 })[0]
+		long := send(t, a, "long", "/api/generate", `{"model":"m","prompt":"a"}`)
+		time.Sleep(10 * time.Second)
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","prompt":"b","options":{"num_predict":2}}`))
+		long.wait()
+		time.Sleep(news)
+
+		history := expect(t, 200, a.Ask("GET", "/api/v1/history", "")).Body
+		question := gjson.Get(history, "entries.#(output_tokens==2)")
+		if question.Get("queue_ms").Int() < 30_000 {
+			t.Errorf("got %s, want the rest of the long response as queue time", question)
 		}
 	})
 }
