@@ -28,8 +28,7 @@ func (j *job) makePausable() {
 	isEnabled := settings.Pause && settings.Attempts != 0
 	canWait := req.Priority == cluster.Low && req.Deadline.IsZero()
 	_, generates := dialect.FormOf(req.Path)
-	isStreamed := generates && req.delivery != inOneBody && !req.Loads
-	if !isEnabled || !canWait || !isStreamed {
+	if !isEnabled || !canWait || !generates || req.Loads {
 		return
 	}
 
@@ -40,6 +39,7 @@ func (j *job) makePausable() {
 }
 
 // runPausable calls begin, which starts an attempt. If the job is paused meanwhile, runPausable drops that attempt.
+// A response that the engine does not stream is generated within begin, so it starts over after a pause.
 func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, *failure)) (*attempt, *failure) {
 	if j.pauser == nil || granted.IsFallback() || isEntry(granted.Target) {
 		return begin(j.x.ctx)

@@ -6,6 +6,7 @@ import (
 	"io"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -90,6 +91,9 @@ func TestAQuestionDoesNotWaitBehindABackgroundJob(t *testing.T) {
 	t.Parallel()
 	for _, path := range clienttest.Routes {
 		for _, streams := range []bool{true, false} {
+			if !streams && slices.Contains(unaggregatedRoutes, path) {
+				continue
+			}
 			t.Run(fmt.Sprint(path, " streams ", streams), func(t *testing.T) {
 				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 					n := c.Start(1, plainOllama)[0]
@@ -108,6 +112,35 @@ func TestAQuestionDoesNotWaitBehindABackgroundJob(t *testing.T) {
 					}
 					if took := time.Duration(job.Took); took > jobTokens*jobGap+5*quickResponse {
 						t.Errorf("the job took %v", took)
+					}
+				})
+			})
+		}
+	}
+}
+
+// unaggregatedRoutes are those on which the gateway asks for no stream unless its client does.
+var unaggregatedRoutes = []string{"/v1/messages", "/v1/responses"}
+
+func TestAJobThatTheEngineDoesNotStreamStartsOverUntilItHasLostTooMuch(t *testing.T) {
+	t.Parallel()
+	for _, path := range unaggregatedRoutes {
+		for _, entry := range []string{"a", "b"} {
+			t.Run(fmt.Sprint(path, " through ", entry), func(t *testing.T) {
+				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+					n := c.Start(2, plainOllama, clustertest.Only("b", withoutModels))[0]
+					c.Load("m", n)
+					wait := beginJob(t.Context(), t, c.Node(entry), path, false)
+					if took := askQuestion(t, n); took > quickResponse {
+						t.Errorf("the question took %v, want at most %v", took, quickResponse)
+					}
+
+					time.Sleep(30 * time.Second)
+					askQuestion(t, n)
+					wait()
+					const longest = jobTokens*jobGap + 10*time.Second
+					if job := finishedJob(t, c.Node(entry)); job.Pauses != 1 || job.FailedNode != "" || time.Duration(job.Took) > longest {
+						t.Errorf("the job is listed as %+v, want one pause, and at most %v", job, longest)
 					}
 				})
 			})
@@ -275,7 +308,7 @@ func TestAPausedJobWaitsForAToolsResultButLeavesNoGPUIdle(t *testing.T) {
 
 func TestAPausedJobSurvivesItsNode(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		nodes := c.Start(3, plainOllama, clustertest.Only("a", withoutModels))
+		nodes := c.Start(3, plainOllama, slots(1), clustertest.Only("a", withoutModels))
 		c.Load("m", nodes[1:]...)
 		wait := beginJob(t.Context(), t, nodes[0], "/api/chat", true)
 		first := c.Node(requests(t, nodes[0])["job"].Node)
