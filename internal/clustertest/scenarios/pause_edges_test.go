@@ -130,6 +130,7 @@ func TestABatchGivesWayOnlyIfItsModelFitsBesideTheLoadedOnes(t *testing.T) {
 				n := c.Start(1, plainOllama, clustertest.GPU(gib), func(s *clustertest.Setup) {
 					s.Engine.Models = []enginetest.Model{{Name: "m", Size: 4418 << 20}, {Name: "e", Embedding: true, Size: 4 << 30}}
 					s.Engine.Prefill = 200
+					s.Engine.Context = 4096 // otherwise each model's window fills the GPU
 				})[0]
 				c.Load("m", n)
 				const text = `"a b c d e f g h i j"`
@@ -177,7 +178,7 @@ func TestAPinnedModelReturnsAfterThePausedJobThatHasEvictedIt(t *testing.T) {
 	}
 }
 
-// The node believes in two slots, but the engine has one.
+// The node believes in two slots, but the engine has one, and no gauges that would show it.
 func TestJobsArePausedAgainAfterTheEngineHasLostASlot(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		var hasOneSlot atomic.Bool
@@ -190,7 +191,7 @@ func TestJobsArePausedAgainAfterTheEngineHasLostASlot(t *testing.T) {
 			}
 			engine.ServeHTTP(w, r)
 		})
-		n := c.Start(1, plainOllama, losesSlot, func(s *clustertest.Setup) { s.Engine.Slots = 2 })[0]
+		n := c.Start(1, plainOllama, oldOllama, losesSlot, func(s *clustertest.Setup) { s.Engine.Slots = 2 })[0]
 		c.Load("m", n)
 		for _, chat := range orderMany(t, n, "chat", 2, 100) {
 			expect(t, 200, chat.wait())

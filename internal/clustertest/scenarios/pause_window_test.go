@@ -11,22 +11,20 @@ import (
 	"github.com/ollamamax/ollamamax/internal/clustertest"
 )
 
-// A question evicts the job's model, and a game has taken the VRAM that its grown window had.
+// A question evicts the job's model, and a game has taken the VRAM that its window had.
 func TestAPausedJobEndsWithTheWindowThatItCanGet(t *testing.T) {
 	t.Parallel()
 	for _, fields := range []string{`"stream":false`, `"stream":true`, `"stream":false,"format":"json"`, `"stream":true,"format":"json"`} {
-		for _, ram := range []int64{0, 28} {
-			t.Run(fmt.Sprint(fields, " with ", ram, " GiB of RAM"), func(t *testing.T) {
-				simulate(t, func(t *testing.T, c *clustertest.Cluster) { pauseJobDuringGame(t, c, fields, ram) })
-			})
-		}
+		t.Run(fields, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) { pauseJobDuringGame(t, c, fields) })
+		})
 	}
 }
 
-func pauseJobDuringGame(t *testing.T, c *clustertest.Cluster, fields string, ram int64) {
+func pauseJobDuringGame(t *testing.T, c *clustertest.Cluster, fields string) {
 	const promptTokens = 17_000
 	n := c.Start(1, onGPU(12), plainOllama, func(s *clustertest.Setup) {
-		s.Engine.GPU.RAM = ram << 30
+		s.Engine.GPU.RAM = 28 << 30
 		s.Engine.MaxLoadedModels = 1
 		s.Engine.ContinuesJSON = true
 	})[0]
@@ -56,12 +54,11 @@ func pauseJobDuringGame(t *testing.T, c *clustertest.Cluster, fields string, ram
 
 	job := finishedJob(t, n)
 	read := last.Get("prompt_eval_count").Int()
-	mustTruncate := ram == 0
-	if job.Pauses != 1 || (read < promptTokens) != mustTruncate || (job.Truncated > 0) != mustTruncate {
-		t.Errorf("%d tokens were read, and the job is %+v; want one pause, and truncated: %t", read, job, mustTruncate)
+	if job.Pauses != 1 || read >= promptTokens || job.Truncated == 0 {
+		t.Errorf("%d tokens were read, and the job is %+v; want one pause, and a truncation", read, job)
 	}
-	if told := truncationOf(response); (told != "") != mustTruncate {
-		t.Errorf("got X-Ollamamax-Cut %q, want one: %t", told, mustTruncate)
+	if truncationOf(response) == "" {
+		t.Error("got no X-Ollamamax-Cut, want one")
 	}
 }
 
