@@ -54,7 +54,6 @@ type gaugeWatch struct {
 	inside      int       // the number of this node's requests at the last reading
 	steadySince time.Time // since when these two have been the same
 	urgentSince time.Time // since when an urgent request has waited for a job; see pauseByGauges
-	pausedAt    time.Time // when that has last paused one
 }
 
 // followGauges decides whether the model's limit comes from gauges. An Ollama gains or loses them
