@@ -3,6 +3,7 @@ package parity
 import (
 	"context"
 	"fmt"
+	"maps"
 	"net/http"
 	"os"
 	"slices"
@@ -98,14 +99,14 @@ func (o overlap) play(d *day) {
 	}
 	m.checkNextLoad()
 	if d.findings == nil {
-		m.unloadAll()
+		m.stopAll()
 	}
 }
 
 // prepare brings both machines into the state in which the first request finds them.
 func (m *overlapRun) prepare() {
 	if m.holdIn == inLoad {
-		m.unloadAll()
+		m.stopAll()
 	}
 	if m.before != nil {
 		window := m.windowOn(m.alone.process, m.before.model)
@@ -256,4 +257,12 @@ func (m *overlapRun) cancelAll() {
 		p.alone.cancel()
 		p.ours.cancel()
 	}
+}
+
+// stopAll is unloadAll that also stops a pinned model which is about to be restored, and so is not listed.
+func (m *overlapRun) stopAll() {
+	for _, model := range slices.AppendSeq(slices.Collect(maps.Keys(m.wasLoaded)), maps.Keys(m.requestsFor())) {
+		call(http.MethodPost, m.node.url+generateRoute, encode(object{"model": model, "keep_alive": 0}))
+	}
+	m.unloadAll()
 }
