@@ -158,7 +158,7 @@ func (e *Engine) probeRoutes(ctx context.Context, version string, responses *pro
 	ctx, cancel := context.WithTimeout(ctx, time.Second)
 	defer cancel()
 
-	_, err := e.readGauges(ctx)
+	_, err := e.Gauges(ctx)
 	responses.hasGauges = err == nil
 	responses.routes = e.extraRoutes(ctx, version)
 	responses.allRoutes = ctx.Err() == nil

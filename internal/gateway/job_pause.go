@@ -168,7 +168,7 @@ func (s *stream) askWhatContinues() *continuable {
 	var can continuable
 	r := s.resumerAfterPause()
 	r.detour = cluster.AsksAboutJob
-	if len(s.text) == 0 {
+	if len(r.text) == 0 {
 		can.thinking = r.canContinue(s.current.lease)
 
 		// The result depends on the template, so any text will do.

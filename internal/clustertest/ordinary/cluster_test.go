@@ -109,7 +109,10 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	m.signals = m.watch(t)
 	connect(m.engine, beside)
 	m.peers = httppool.New(httppool.Config{Dial: m.dial})
-	m.scheduler, err = schedule.New(cfg.Schedule.Config, cfg.Gateway.Queue, schedule.Deps{View: m.view.Load, Busy: func(string) int { return m.engine.Busy() }, Freed: m.announceSlots})
+	m.scheduler, err = schedule.New(cfg.Schedule.Config, cfg.Gateway.Queue, schedule.Deps{
+		View: m.view.Load, Busy: func(string) int { return m.engine.Busy() }, Freed: m.announceSlots, Lifetime: t.Context,
+		Gauges: func(ctx context.Context, _ string) (cluster.Gauges, error) { return m.engine.Gauges(ctx) },
+	})
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -258,12 +258,17 @@ func (o *ollama) ps(w http.ResponseWriter) {
 	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
+	// Ollama gives a model one slot on a CPU, and several on a GPU.
+	sizes := `"size":1000000,"size_vram":0`
+	if o.day.slots > 1 {
+		sizes = `"size":1000000,"size_vram":1000000`
+	}
 	list := make([]string, 0, len(o.runners))
 	for _, run := range o.current() {
 		if run.loading && o.day.unlisted {
 			continue
 		}
-		list = append(list, fmt.Sprintf(`{"name":"%s:latest","model":"%[1]s:latest","context_length":%d,"expires_at":%q}`, run.model, run.context, run.expires.Format(time.RFC3339)))
+		list = append(list, fmt.Sprintf(`{"name":"%s:latest","model":"%[1]s:latest","context_length":%d,"expires_at":%q,%s}`, run.model, run.context, run.expires.Format(time.RFC3339), sizes))
 	}
 	w.Header().Set("Content-Type", "application/json; charset=utf-8")
 	_, _ = fmt.Fprintf(w, `{"models":[%s]}`, strings.Join(list, ",")) // a client that is gone needs no list
