@@ -51,7 +51,7 @@ WITH_TESTS = $(sort $(patsubst %/,./%,$(dir $(shell find cmd internal -name '*_t
 CONCURRENT = $(filter-out $(WITHOUT_RACE),$(WITH_TESTS))
 SIMULATIONS := $(WITHOUT_RACE) ./internal/clustertest/ordinary
 # The other packages that have heavy tests. `make test-all` fails if one is missing here.
-HEAVY := $(addprefix ./internal/,gateway gateway/local/residency models/exchange schedule)
+HEAVY := $(addprefix ./internal/,gateway models/exchange schedule)
 
 END_TO_END = $(PARTS) $(PLAIN) $(REPORT) -parallel 8
 # Tests in a network of their own cannot download anything, so their prepare step must have done that.

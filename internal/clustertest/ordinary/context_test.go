@@ -115,11 +115,9 @@ func TestNoPromptIsTruncatedThatAMachineCouldHold(t *testing.T) {
 				header, isRefused := c.askUnlessRefused(random.IntN(3), form.path, body)
 				cut, said := c.truncated() > before, header.Get("X-Ollamamax-Cut")
 
-				// Ollama neither counts nor refuses on this route, so the node counts words, and spaces are none.
-				isUncountable := token == " " && form.path == "/v1/completions"
 				isLostInVain := (cut || isRefused) && tokens < 131072-10
 				isSilent := cut && tokens > 131072 && said != "131072"
-				if (isLostInVain || isSilent) && !isUncountable || !cut && said != "" {
+				if isLostInVain || isSilent || !cut && said != "" {
 					c.t.Errorf("%v, %s, %d tokens %q: cut %t, refused %t, header %q", contexts, form.path, tokens, token, cut, isRefused, said)
 				}
 				answered[fmt.Sprint(contexts[header.Get("X-Ollamamax-Node")[0]-'a'], " cut ", cut)]++

@@ -60,7 +60,7 @@ func TestACheckAddsOnlyTruncateOrACount(t *testing.T) {
 			want = strings.TrimSuffix(want, "}") + `,"truncate":false}`
 		}
 		counts := 0
-		if route == chatCompletions {
+		if strings.HasSuffix(route.path, "/completions") {
 			counts = 1
 		}
 		if len(got) != 1+counts || got[counts] != want || a.Engine.Stats().Counts != int64(counts) {

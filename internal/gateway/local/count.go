@@ -54,18 +54,27 @@ func (v *visit) count() (tokens, window int) {
 	}
 	defer giveBack()
 	route, body, err := v.asNative(v.object())
-	if err != nil || route != dialect.ChatRoute {
+	if err != nil || v.Fields.Has(dialect.RawPrompt) {
 		return 0, 0
+	}
+	if route == dialect.GenerateRoute {
+		body = asChat(body)
 	}
 
 	// An Ollama that does not know _count_only then renders the prompt, instead of responding to it.
 	v.holdLoads()
 	counting := rawjson.With(forRendering(body), field("_count_only", "true"), modelField(v.held.Name+":local"))
-	status, reply, _ := v.ask(v.request(route, counting), maxErrorBytes)
+	status, reply, _ := v.ask(v.request(dialect.ChatRoute, counting), maxErrorBytes)
 	if status != http.StatusOK {
 		return 0, 0
 	}
 
 	counted := gjson.GetBytes(reply, "_debug_info.prompt_limit")
 	return cluster.BoundedTokens(int(counted.Get("n_prompt_tokens").Int())), cluster.BoundedTokens(int(counted.Get("n_ctx").Int()))
+}
+
+// asChat returns a converted body of /v1/completions with its prompt as a user's message, which is how Ollama renders it.
+func asChat(body []byte) []byte {
+	messages := rawjson.Pieces{[]byte(`[{"role":"user","content":`), rawjson.Value(body).Get("prompt"), []byte(`}]`)}
+	return rawjson.With(body, rawjson.Field{Name: "messages", Value: messages}, field("prompt", "null")).Bytes()
 }

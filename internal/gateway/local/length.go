@@ -17,7 +17,7 @@ import (
 //
 //   - Its own API refuses a long prompt if the request has truncate: false.
 //   - /v1/messages and /v1/responses refuse it anyway.
-//   - For /v1/chat/completions, it counts the tokens (count.go).
+//   - For the two routes of completions, it counts the tokens (count.go).
 //
 // Where none of these works, only a prompt with more words than the window has tokens is refused.
 
