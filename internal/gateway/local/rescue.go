@@ -18,7 +18,8 @@ import (
 //
 //  1. Small idle models with large windows are loaded again with smallWindow, so that Ollama fits the prompt's model into the rest. Their
 //     next request reloads them within the room that they then have, and so evicts nothing.
-//  2. If that is not enough, all idle models are unloaded, except for pinned ones.
+//  2. If that is not enough, all idle models are unloaded, except for pinned ones. Those go only for a paused job, which had its window
+//     before the pause, and they return after it.
 
 const (
 	// smallWindow is what a small model keeps. Ollama would reload it at once for a request with tools if it had less.
@@ -109,6 +110,7 @@ func (v *visit) makeRoom() {
 	v.updateRoom(func(r *room) { r.rescued.at = began })
 	v.e.deps.Log.Info("making room for a larger context window", "id", v.Request.ID, "model", v.held.Name, "window", own.ContextLength, "prompt", tokens)
 
+	pins := v.pinsAmong(idle)
 	if small := v.shrinkable(idle); len(small) > 0 {
 		window := v.refit(own, small, true)
 		v.updateRoom(func(r *room) { r.rescued.afterShrinking = window })
@@ -118,6 +120,10 @@ func (v *visit) makeRoom() {
 	}
 
 	window := v.refit(own, idle, false)
+	for _, pin := range pins {
+		v.e.tell(pin)
+	}
+
 	free := freeIn(v.readVRAM())
 	v.updateRoom(func(r *room) {
 		r.rescued.afterUnloading = max(window, 1)
@@ -176,10 +182,24 @@ func (v *visit) unloadable() []cluster.Loaded {
 		key := keyIn(v.target, l)
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		isUnloadedByName := key == keyOf(held) && runsHere(l.Name, held)
+		pinHolds := v.e.state.IsPinned(key) && v.Detour != cluster.ResumesJob
 		// A guest shortens nobody's keep-alive.
-		isKept := v.e.state.IsPinned(key) || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
+		isKept := pinHolds || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
 		return key == keyOf(v.held) || isKept || !isUnloadedByName
 	})
+}
+
+// pinsAmong returns the events that make the pinned ones of these models return, once they have been unloaded.
+func (v *visit) pinsAmong(models []cluster.Loaded) (pins []residency.Displaced) {
+	v.e.mu.Lock()
+	defer v.e.mu.Unlock()
+	for _, l := range models {
+		if key := keyIn(v.target, l); v.e.state.IsPinned(key) {
+			was := v.e.state.Status(key, time.Now()).Runner
+			pins = append(pins, residency.Displaced{Key: key, Was: was, For: keyOf(v.held)})
+		}
+	}
+	return pins
 }
 
 // reserveIfIdle sets Engines.reserved, unless a response is running or another rescue has begun.

@@ -41,6 +41,12 @@ type (
 	UsedDirectly struct{ Key string }
 	// Preloaded says that a runner is meant to stay loaded for everybody.
 	Preloaded struct{ Key string }
+	// Displaced says that the node has unloaded a pinned model to make room for a detour. See Call.IsDetour.
+	Displaced struct {
+		Key string
+		Was Runner
+		For string // the key of the detour's runner
+	}
 	// Restarted says that Ollama has stopped or restarted.
 	Restarted struct{}
 	// Tick answers a WakeAt.

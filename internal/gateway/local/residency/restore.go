@@ -88,6 +88,12 @@ func (s *State) followRisk(r *runner, now time.Time) {
 	}
 }
 
+func (e Displaced) apply(s *State, _ time.Time) {
+	p := &pendingKeepAlive{Runner: e.Was, cause: ByDetour, evictor: s.record(e.For)}
+	p.KeepAlive = Forever
+	s.record(e.Key).pending = p
+}
+
 // isDue reports whether a runner's pending keep-alive can be applied or dropped.
 func (s *State) isDue(r *runner, now time.Time) bool {
 	if r.pending == nil || len(r.calls) > 0 || now.Sub(r.EndedAt) < IdleLag {
