@@ -28,7 +28,8 @@ func (j *job) makePausable() {
 	isEnabled := settings.Pause && settings.Attempts != 0
 	canWait := req.Priority == cluster.Low && req.Deadline.IsZero()
 	_, generates := dialect.FormOf(req.Path)
-	if !isEnabled || !canWait || !generates || req.Loads {
+	isOverSoon := req.Loads || (req.delivery == inOneBody && req.wantsShortResponse())
+	if !isEnabled || !canWait || !generates || isOverSoon {
 		return
 	}
 
