@@ -28,8 +28,9 @@ func (j *job) makePausable() {
 	isEnabled := settings.Pause && settings.Attempts != 0
 	canWait := req.Priority == cluster.Low && req.Deadline.IsZero()
 	_, generates := dialect.FormOf(req.Path)
-	isOverSoon := req.Loads || (req.delivery == inOneBody && req.wantsShortResponse())
-	if !isEnabled || !canWait || !generates || isOverSoon {
+	isShortBody := req.delivery == inOneBody && req.wantsShortResponse()
+	mayTakeLong := generates && !req.Loads && !isShortBody
+	if !isEnabled || !canWait || !mayTakeLong {
 		return
 	}
 
