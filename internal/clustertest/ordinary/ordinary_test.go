@@ -180,10 +180,7 @@ var days = []day{
 	},
 	{
 		promise: "an engine that lists nothing while it loads does not push another person's model out", listsNothing: true, spread: true, minMachines: 2, maxMachines: 2, memory: 1, load: 40 * second,
-		known: []string{"m", "other"}, requests: []request{
-			short.of("other"), short.of("other").later(2 * second), short.of("third").later(5 * second),
-			short.of("other").later(25 * second).answeredWithin(3 * second), short.of("other").later(90 * second).answeredWithin(3 * second),
-		},
+		known: []string{"other", "m"}, requests: []request{short.of("third"), short.of("other").later(20 * second).answeredWithin(3 * second), short.of("other").later(90 * second).answeredWithin(3 * second)},
 	},
 	{
 		promise: "a model is asked for while the loaded one is hardly ever idle", memory: 1, load: 10 * second, known: []string{"other", "m"},
