@@ -9,7 +9,7 @@ var (
 	limitGrowsWithWindow = exemption.New("requests/limit-grows-with-window",
 		"Ollama's own limit on output tokens depends on the context window, which a rescue or sharing has changed.")
 	truncationUnchecked = exemption.New("requests/truncation-unchecked",
-		"Ollama counts neither completions nor images, and a check must cost no load, so such a truncation may lack its header.")
+		"Ollama counts no images, and a check must cost no load, so such a truncation may lack its header.")
 	imagesOverestimated = exemption.New("requests/images-overestimated",
 		"Ollama alone truncates by an estimate of the images, but reads the whole prompt when the node checks its length.")
 	keepAliveLines = exemption.New("requests/keep-alive-lines",

@@ -27,7 +27,6 @@ type Request struct {
 	MaxTokens int    // 0 means no limit
 	NumCtx    int    // 0 means the engine's default
 	Runner    uint64 // the sum of the digests of the options for which Ollama reloads the model; 0 if there are none
-	NumGPU    uint64 // the digest of num_gpu alone
 	Prompt    PromptSize
 	KeepAlive time.Duration // with OwnKeepAlive: Forever for a pin, and negative if Ollama refuses the value
 	traits    Trait
@@ -71,7 +70,6 @@ const (
 	MessagesField                    // at least one message
 	InputField                       // an input that is not empty
 	Tools                            // the model may call tools
-	WebSearch                        // one of the tools is a search that Ollama itself does
 	Format                           // the response follows a grammar
 	StreamUsage                      // the stream is to carry token counts
 	RawPrompt                        // the prompt of /api/generate is a text to complete: it is raw, or has a suffix
@@ -287,11 +285,7 @@ func (r *Request) readOptions(options rawjson.Value) {
 			}
 
 			// The digests are added up, so that the order of the options does not matter.
-			digest := uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value))
-			r.Runner += digest
-			if string(key) == "num_gpu" {
-				r.NumGPU += digest
-			}
+			r.Runner += uint64(crc32.Update(crc32.ChecksumIEEE(key), crc32.IEEETable, value))
 		}
 	}
 }

@@ -189,7 +189,6 @@ func (r *Request) readForEngines(name string, value rawjson.Value) {
 		r.set(FollowUp, r.Route == ResponsesRoute)
 	case "tools":
 		common = !hasSearchTool(value)
-		r.set(WebSearch, !common && ContainsElement(value, isWebSearch))
 	case "n":
 		common = TokenCount(value) <= 1
 	case "parallel_tool_calls":

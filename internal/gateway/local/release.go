@@ -8,14 +8,10 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
-	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // When a machine's owner reserves it, the node frees its memory. It unloads the models that the cluster has loaded, and leaves those
 // that the owner has loaded or is using.
-
-// A model that expires within expiresSoon is left to expire, because the node's call to it might load it again.
-const expiresSoon = 5 * time.Second
 
 // HoldsOwnersModel reports whether the main engine has a model loaded that its owner may have loaded, or is using.
 func (e *Engines) HoldsOwnersModel(t cluster.Target) bool {
@@ -68,12 +64,10 @@ func (e *Engines) whyKept(t cluster.Target, l cluster.Loaded) string {
 		return "stays loaded in its old version until the new one is unloaded"
 	case !runner.IsClusters:
 		return fmt.Sprintf("stays loaded, because it may be the owner's: `ollamamax stop %s` unloads it", l.Name)
-	case busy || runner.Calls > 0:
+	case busy || runner.Calls > 0 || l.IsInUse():
 		return "stays loaded until the running responses have moved or finished"
 	case runner.IsOwners(time.Now()):
 		return fmt.Sprintf("stays loaded until another program has not prompted it for %.0f minutes", residency.OwnerPause.Minutes())
-	case time.Until(l.ExpiresAt) < expiresSoon:
-		return "stays loaded until it is idle, because its keep-alive is ending anyway"
 	}
 	return ""
 }
@@ -91,16 +85,7 @@ func (e *Engines) release(ctx context.Context, key string) (whyKept string) {
 		return why
 	}
 
-	// A running response to another program is a new reason to keep the model, so the reasons are checked again afterwards.
-	err := e.noteRunningResponse(ctx, key, l)
-	if err == nil {
-		l, why = e.recheck(ctx, key)
-		if why != "" || l.Name == "" {
-			return why
-		}
-		err = e.Unload(ctx, l.Name)
-	}
-	if err != nil {
+	if err := e.Unload(ctx, l.Name); err != nil {
 		e.deps.Log.Warn("cannot unload a model for the machine's owner", "model", l.Name, "err", err)
 		return "cannot be unloaded: the node's log has the engine's error"
 	}
@@ -118,31 +103,4 @@ func (e *Engines) recheck(ctx context.Context, key string) (l cluster.Loaded, wh
 		return l, ""
 	}
 	return l, e.whyKept(t, l)
-}
-
-// noteRunningResponse finds out whether the model is responding to another program, which an Ollama before 0.41 does not tell. It sends a call without a
-// prompt. If the expiry does not move after that, the model has not become idle, so a response is still running.
-func (e *Engines) noteRunningResponse(ctx context.Context, key string, l cluster.Loaded) error {
-	// The call would load the new version. An unload does not cut a response of the old one short, because Ollama waits for its end.
-	if isReplaced(e.main(), l) {
-		return nil
-	}
-
-	// If the runner has other options than the model's own, the call would reload it. Another program's prompt would have
-	// reloaded it too, so none is running.
-	if e.status(key).Options != "" {
-		return nil
-	}
-
-	tokens := windowToKeep(e.main(), cluster.CanonicalModel(l.Name))
-	if err := e.load(ctx, ownCall{model: l.Name}, tokens, 0); err != nil {
-		return err
-	}
-
-	periodic.Sleep(ctx, residency.IdleLag)
-	after, _ := e.recheck(ctx, key)
-	if after.ExpiresAt.Equal(l.ExpiresAt) || after.IsInUse() {
-		e.tell(residency.UsedDirectly{Key: key})
-	}
-	return nil
 }

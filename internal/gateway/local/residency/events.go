@@ -37,8 +37,6 @@ type (
 	}
 	// KeepAliveSeen has the keep-alive of a model that was loaded without one, which is OLLAMA_KEEP_ALIVE.
 	KeepAliveSeen struct{ KeepAlive time.Duration }
-	// UsedDirectly says that a runner is responding to another program.
-	UsedDirectly struct{ Key string }
 	// Preloaded says that a runner is meant to stay loaded for everybody.
 	Preloaded struct{ Key string }
 	// Displaced says that the node has unloaded a pinned model to make room for a detour. See Call.IsDetour.

@@ -54,8 +54,6 @@ func (r *runner) noteUser(guest cluster.Guest) {
 	r.isUnused = false
 }
 
-func (e UsedDirectly) apply(s *State, now time.Time) { s.find(e.Key).PromptedAt = now }
-
 func (e Preloaded) apply(s *State, _ time.Time) { s.find(e.Key).noteUser("") }
 
 // followExpiry records a runner's new expiry, and who has moved it. A program that chooses another keep-alive makes the model the owner's.

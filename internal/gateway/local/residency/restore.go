@@ -13,12 +13,8 @@ import (
 //
 // A newer keep_alive, a stop and Ollama's restart cancel that. A reserved node loads nothing.
 
-const (
-	// returnsWithin is the time in which an entry node sends a refused prompt again, or the next request of a resumed job.
-	returnsWithin = time.Second
-	// idleTimeout is how long the node waits for a runner to become idle. Responses that always overlap never leave it idle.
-	idleTimeout = 5 * time.Minute
-)
+// returnsWithin is the time in which an entry node sends a refused prompt again, or the next request of a resumed job.
+const returnsWithin = time.Second
 
 // Cause says why a keep-alive is pending. The node logs it.
 type Cause string
@@ -100,22 +96,13 @@ func (s *State) isDue(r *runner, now time.Time) bool {
 		return false
 	}
 
-	// The runner may still be responding to another program. A server that only imitates Ollama may never move an expiry.
 	if r.ExpiresAt.After(now) {
-		seemsIdle := r.hasBeenIdle() || now.Sub(r.EndedAt) > idleTimeout
-		return !r.lacks(s.pendingFor(r)) || (seemsIdle && !s.mayBeAwaited(r))
+		return !r.lacks(s.pendingFor(r)) || !s.mayBeAwaited(r)
 	}
 
 	// A load that has to evict a busy model would wait inside Ollama.
 	engineIsIdle := s.calls == 0 && now.Sub(s.endedAt) >= returnsWithin
 	return engineIsIdle || r.pending.evictor == nil
-}
-
-// hasBeenIdle reports whether the runner's expiry has moved with the end of the node's last call, or since. A move that was seen just
-// after that call began may be from an earlier one.
-func (r *runner) hasBeenIdle() bool {
-	earliest := min(ListLag, r.EndedAt.Sub(r.sentAt)-IdleLag)
-	return r.UsedAt.Sub(r.sentAt) >= earliest
 }
 
 // mayBeAwaited reports whether another model's load may be waiting for a runner inside Ollama. A call for that runner would then load
