@@ -3,7 +3,7 @@ name: ollamamax
 
 services:
   ollama:
-    image: ollama/ollama:0.40.4
+    image: ollama/ollama:0.41.2
     network_mode: host
     environment:
       OLLAMA_HOST: 127.0.0.1:11434 # the network reaches it only through OllamaMax
@@ -15,7 +15,7 @@ services:
     restart: unless-stopped
     # For NVIDIA GPUs, with the NVIDIA Container Toolkit:
     # deploy: {resources: {reservations: {devices: [{driver: nvidia, count: all, capabilities: [gpu]}]}}}
-    # For AMD GPUs, change the image to ollama/ollama:0.40.4-rocm, and add:
+    # For AMD GPUs, change the image to ollama/ollama:0.41.2-rocm, and add:
     # devices: [/dev/kfd, /dev/dri]
 
   ollamamax:

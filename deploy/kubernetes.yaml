@@ -138,7 +138,7 @@ spec:
             matchLabels: {app.kubernetes.io/name: ollamamax}
       initContainers:
         - name: ollama
-          image: ollama/ollama:0.40.4
+          image: ollama/ollama:0.41.2
           restartPolicy: Always # a sidecar: it runs all the time, and stops after OllamaMax
           args: [serve]
           env:
@@ -146,7 +146,7 @@ spec:
             - {name: HOME, value: /data/ollama}
           # For an NVIDIA GPU, with NVIDIA's device plugin:
           # resources: {limits: {nvidia.com/gpu: 1}}
-          # For an AMD GPU, change the image to ollama/ollama:0.40.4-rocm. AMD's device plugin provides /dev/kfd and /dev/dri.
+          # For an AMD GPU, change the image to ollama/ollama:0.41.2-rocm. AMD's device plugin provides /dev/kfd and /dev/dri.
           # If only their group may open them, add its ID to supplementalGroups in the pod's securityContext.
           # resources: {limits: {amd.com/gpu: 1}}
           volumeMounts:

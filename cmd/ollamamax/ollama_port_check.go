@@ -39,7 +39,7 @@ func examineTakenPort(ctx context.Context) []doctor.Finding {
 		finding.What = "Requests to port 11434 fail, because neither the node nor Ollama responds"
 		finding.Remedy = startMovedOllama
 	default:
-		finding.What = "Requests to port 11434 bypass the node: this machine's Ollama serves them alone, without failover or long prompts"
+		finding.What = "Requests to port 11434 bypass the node: this machine's Ollama serves them alone, without failover or other nodes' models"
 		finding.Remedy = "They use the cluster again as soon as the node responds. To restart it, run `sudo systemctl restart ollamamax`"
 		finding.Warning = true
 	}

@@ -27,7 +27,7 @@ const (
 	Remedies  = "remedies.json"        // what this machine has done against faults
 	Absences  = "absences.json"        // how often this machine was off
 	Alerts    = "alerts.json"          // the faults whose end has yet to be sent to the webhook
-	Loaded    = "loaded.json"          // which loaded models are the cluster's, and which have a grown context window
+	Loaded    = "loaded.json"          // which loaded models are the cluster's
 	LastUsed  = "last-used.json"       // when each model was last used
 	Speeds    = "speeds.json"          // how fast each engine was
 	Spool     = "spool"                // the records of the models, and the files in transit

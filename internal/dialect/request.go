@@ -237,7 +237,7 @@ func (r *Request) readSetting(name string, value rawjson.Value) {
 		r.set(Truncation, native && value.IsTrue())
 	case "truncation":
 		r.set(Truncation, r.Route == ResponsesRoute && value.Inside().Is("auto"))
-	case "_debug_render_only":
+	case "_debug_render_only", "_count_only":
 		r.add(OnlyRenders, value.IsTrue())
 	case "max_tokens", "max_completion_tokens", "max_output_tokens":
 		// Ollama's own routes ignore these fields.

@@ -103,7 +103,6 @@ func Diagnose(s api.Status, network api.Network, faults []cluster.Incident) []Fi
 	}
 
 	diagnoseSharedEngines(s.Nodes, add)
-	diagnoseContexts(s.Nodes, add)
 	diagnoseNames(s.Nodes, warn)
 	diagnoseVersions(s, add)
 	diagnoseDiscovery(s, network, add)

@@ -71,23 +71,6 @@ func TestTheDoctorSaysWhereAModelLies(t *testing.T) {
 	}
 }
 
-func TestTheDoctorNamesMachinesWhoseContextsDiffer(t *testing.T) {
-	holder := func(name string, contexts ...int) *cluster.Node {
-		n := &cluster.Node{Name: name, Condition: cluster.Alive}
-		for i, model := range []string{"a", "b", "equal", "unknown"} {
-			n.Models = append(n.Models, cluster.Model{Name: model, Context: contexts[i]})
-		}
-		return n
-	}
-	nodes := []*cluster.Node{holder("pc", 32768, 32768, 2048, 32768), holder("nas", 4096, 4096, 2048, 0)}
-	var out strings.Builder
-	wrong := report(&out, Diagnose(api.Status{Quorum: true, Nodes: nodes}, api.Network{}, nil))
-	want := "ok    cluster: the context length of a:latest, b:latest differs between nodes: 4096 tokens on nas, 32768 tokens on pc. "
-	if wrong != 0 || !strings.HasPrefix(out.String(), want) || strings.Count(out.String(), "\n") != 1 {
-		t.Errorf("%d found:\n%s", wrong, out.String())
-	}
-}
-
 func TestAGPUHasTheSizeOnItsBox(t *testing.T) {
 	for mebibytes, size := range map[int64]string{8188: "8 GiB", 12288: "12 GiB", 16303: "16 GiB", 16380: "16 GiB", 32607: "32 GiB"} {
 		gpu := cluster.Accelerator{Name: "RTX", Memory: cluster.Memory{Total: mebibytes << 20}}

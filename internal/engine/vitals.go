@@ -9,20 +9,17 @@ type Vitals struct {
 	Crashes int64  // how often its process has exited by itself
 	Ended   string // why it last did so; see Engine.Ended
 	Loaded  []cluster.Loaded
-	// StuckUntilUnloading is set while an Ollama keeps requests waiting although it does no work. It is a model whose unload helps.
-	StuckUntilUnloading string
 }
 
 // Vitals returns the engine's vitals now.
 func (e *Engine) Vitals() Vitals {
 	now := e.Status()
 	return Vitals{
-		Engine:              now.Engine,
-		Busy:                !e.Idle() && !e.Hangs(),
-		Crashes:             e.Crashes(),
-		Ended:               e.Ended(),
-		Loaded:              now.Loaded,
-		StuckUntilUnloading: e.stuckUntilUnloading(),
+		Engine:  now.Engine,
+		Busy:    !e.Idle() && !e.Hangs(),
+		Crashes: e.Crashes(),
+		Ended:   e.Ended(),
+		Loaded:  now.Loaded,
 	}
 }
 

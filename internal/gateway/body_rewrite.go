@@ -21,17 +21,15 @@ import (
 //   - A request on Ollama's port loses a keep_alive that would shorten that of another machine's model.
 //   - A request of a --no-fallback key loses Ollama's built-in web search tool.
 //   - A long non-streaming request is sent as a stream, which is then aggregated into the body that the engine would have sent.
+//     That does not apply to /v1/messages and /v1/responses.
 //   - A request for a split model loses the options that would reload it, such as num_ctx.
 //   - A name that the header X-Ollama-Models maps to a model is replaced by that model's.
 //   - An alias is replaced by its model's name. An engine other than Ollama gets its own name for the model.
 //   - A request for an alias gets the alias's default for thinking, unless the client has chosen or the engine's model cannot think.
 //   - If the API key is restricted to some models, the request loses the fields that are not known to be safe.
 //   - A prompt that may be too long is first sent with truncate: false, so that Ollama refuses it instead of truncating it.
-//   - A prompt that needs a larger context window gets a num_ctx. Ollama's /v1 routes have no such field, so there the request names a
-//     copy of the model that has this window, or is converted to Ollama's own API.
-//   - The stream of a long chat completion asks for token counts, which spares counting the conversation's next prompt. The client does
-//     not get them.
-//   - A conversation that no window holds loses its oldest messages.
+//   - A short prompt's num_ctx becomes that of a larger window that is loaded.
+//   - The stream of a long chat completion asks for token counts, which checkpoints need. The client does not get them.
 //   - A large batch of embeddings is divided among the nodes.
 //   - Text after the body's JSON is dropped.
 

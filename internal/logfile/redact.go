@@ -24,7 +24,7 @@ const (
 
 var (
 	// handlesPrompts matches the functions whose errors may come from an engine that has seen a prompt.
-	handlesPrompts = regexp.MustCompile(`/internal/(gateway|promptcache|fallback|window)\b`)
+	handlesPrompts = regexp.MustCompile(`/internal/(gateway|promptcache|fallback)\b`)
 
 	// loadError matches the beginnings of the errors and log lines that engines produce only while they load a model.
 	loadError = regexp.MustCompile(`^(` + strings.Join([]string{

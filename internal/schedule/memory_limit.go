@@ -54,7 +54,7 @@ func (engine *engineState) learnMemoryLimit(previous map[*modelStats]*cluster.Lo
 	}
 
 	// If a load has evicted a model, the old and the new models did not fit together. Sizes that have fitted before are outdated,
-	// because a context window has grown.
+	// because Ollama may have chosen a larger context window since.
 	together := bytesBefore + bytesAdded
 	loadEvicted := evicted && bytesAdded > 0 && together > engine.mostLoaded
 	lowersLimit := engine.memoryLimit == 0 || together <= engine.memoryLimit

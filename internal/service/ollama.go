@@ -63,7 +63,7 @@ func (s Service) Limits(who InstallingUser) string {
 }
 
 // cannotSeeOllama says what the Windows service lacks because it runs under another account than Ollama, and how to get it.
-const cannotSeeOllama = "The service cannot see Ollama's processes: it cannot read their slots, keep the KV cache, or notice a stuck runner.\n" +
+const cannotSeeOllama = "The service cannot see Ollama's processes: it cannot keep the KV cache, or notice a frozen runner.\n" +
 	"To get all that, run `ollamamax install --user` in an administrator's PowerShell. The same node then starts at your login.\n"
 
 // howToLetRead says how a user lets the Windows service read their Ollama's folders. The installer never changes the permissions of a

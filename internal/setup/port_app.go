@@ -15,8 +15,7 @@ import (
 // On Windows, a per-user installation moves Ollama's desktop app with a service.AppMove. The service for all users does not, because the
 // administrator who installs it may have another account than the app's user.
 
-const appMoveExplanation = "If OllamaMax takes over port 11434, the programs that use Ollama get the cluster's models,\n" +
-	"and a larger context window for long prompts.\n" +
+const appMoveExplanation = "If OllamaMax takes over port 11434, the programs that use Ollama get the cluster's models.\n" +
 	"You will be asked to quit Ollama once. OllamaMax then sets your variable OLLAMA_HOST, and starts Ollama on port 11433.\n" +
 	"Every program on this PC can use and change the cluster's models without an API key."
 

@@ -95,8 +95,8 @@ func explainPort(ollama service.Port) string {
 	if atOllamaAddress.LoopbackOnly() {
 		callers = "Only programs on this machine can reach it."
 	}
-	return "With Ollama's port 11434, OllamaMax gives your programs long prompts and\n" +
-		"the cluster's models. Ollama restarts, and moves to port 11433.\n" +
+	return "With Ollama's port 11434, OllamaMax gives your programs the cluster's models.\n" +
+		"Ollama restarts, and moves to port 11433.\n" +
 		"Whoever can reach " + ollama.Listen + " can use and change the cluster's models\n" +
 		"without an API key. " + callers
 }

@@ -25,7 +25,7 @@ resources:
 ollama:
   image:
     repository: ollama/ollama
-    tag: 0.40.4 # for AMD GPUs, the chart adds -rocm
+    tag: 0.41.2 # for AMD GPUs, the chart adds -rocm
     pullPolicy: ""
   # Environment variables, such as {OLLAMA_KEEP_ALIVE: 1h}.
   env: {}

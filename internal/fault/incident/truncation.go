@@ -36,7 +36,8 @@ var truncationLimits = map[cluster.Cause]words{
 	},
 	cluster.CauseLacksMemory: {
 		cause: "Ollama gave {model} the largest context window that fitted in memory, unless OLLAMA_CONTEXT_LENGTH sets one",
-		advice: "Start Ollama with a higher OLLAMA_CONTEXT_LENGTH, at the price of running {model} partly on the CPU. " +
+		advice: "If other models were busy, send the prompt again. " +
+			"Otherwise start Ollama with a higher OLLAMA_CONTEXT_LENGTH, at the price of running {model} partly on the CPU. " +
 			"A smaller model or OLLAMA_KV_CACHE_TYPE=q8_0 leaves more room for the window",
 	},
 	// This entry also stands for a cause that is missing or unknown.

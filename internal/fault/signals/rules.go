@@ -142,12 +142,6 @@ func (r *rules) judgeDisk(s sample) {
 func (r *rules) judgeEngine(e Engine) {
 	r.judgeCrash(e)
 	r.judgeFreeze(e)
-
-	// The node has already watched a stuck engine for long enough. The symptom ends as soon as it is not noted.
-	if e.StuckUntilUnloading != "" {
-		evidence := cluster.Because("requests have waited in the engine for a minute while all its models were idle")
-		r.note(cluster.EngineStuck, e.StuckUntilUnloading, evidence, 0, 0)
-	}
 }
 
 func (r *rules) judgeCrash(e Engine) {

@@ -37,8 +37,6 @@ type Engine struct {
 	Crashes int64  // how often an engine that the node started ended by itself
 	Ended   string // why it did so last
 	Loaded  []cluster.Loaded
-	// StuckUntilUnloading is set while an Ollama keeps requests waiting although it does no work. It is a model whose unload helps.
-	StuckUntilUnloading string
 }
 
 // Deps is what a Watch needs.

@@ -102,7 +102,8 @@ func (v *visit) sureWindow() int {
 // mustCheck reports whether a long prompt is to be refused. That is not worth a second load if no other engine could take the prompt.
 func (v *visit) mustCheck() bool {
 	isOnlyReplica := len(v.e.deps.View().Replicas(v.Request.Key())) <= 1
-	return v.Length.IfTooLong != LeaveToEngine && !(isOnlyReplica && (v.unloadsAfterwards() || v.mayBeEvicted()))
+	costsLoadInVain := isOnlyReplica && (v.unloadsAfterwards() || v.mayBeEvicted())
+	return v.Length.IfTooLong != LeaveToEngine && !costsLoadInVain
 }
 
 // sendAndJudge sends the prompt, and completes v.report.Fit. isRefusable says that the engine refuses it if it is too long. The node's

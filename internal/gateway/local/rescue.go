@@ -183,7 +183,7 @@ func (v *visit) unloadable() []cluster.Loaded {
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		isUnloadedByName := key == keyOf(held) && runsHere(l.Name, held)
 		pinHolds := v.e.state.IsPinned(key) && v.Detour != cluster.ResumesJob
-		// A guest shortens nobody's keep-alive.
+		// A guest ends no keep-alive that is longer than Ollama's default.
 		isKept := pinHolds || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
 		return key == keyOf(v.held) || isKept || !isUnloadedByName
 	})
