@@ -27,12 +27,6 @@ func expectLastGains(t *testing.T, n *clustertest.Node, what string, want api.Ga
 
 func TestALongPromptIsAGainOnlyIfItWasRefusedAndThenReadWhole(t *testing.T) {
 	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
-		// On /v1/completions, Ollama does not confirm that a prompt fits.
-		confirmed := int64(1)
-		if route.path == "/v1/completions" {
-			confirmed = 0
-		}
-
 		a := startCrowded(t, c)
 		for _, tc := range []struct {
 			what   string
@@ -40,7 +34,7 @@ func TestALongPromptIsAGainOnlyIfItWasRefusedAndThenReadWhole(t *testing.T) {
 			want   int64
 		}{
 			{"a prompt that fits", 5000, 0},
-			{"a rescued prompt", 20_000, confirmed},
+			{"a rescued prompt", 20_000, 1},
 			{"the next one", 20_000, 0},
 			{"a prompt that fits nowhere", 140_000, 0},
 		} {

@@ -138,6 +138,11 @@ func TestStreamsSurviveTheDeathOfTheirNode(t *testing.T) {
 			c.Load("m", nodes[1:]...)
 			s := begin(t, entry, clienttest.Mixed(24, "m", 40))
 			n := s.on(t, victim.Name)
+			for _, p := range s.prompts {
+				if s.first[p.ID] == victim.Name && isPassedOnWhole(p) {
+					n--
+				}
+			}
 			victim.Kill()
 			c.AwaitWithin(resumePause, "the requests are listed as resumed elsewhere", func() bool { return s.moved(t, victim.Name) })
 			s.check(t, resumePause)

@@ -73,6 +73,7 @@ func (v *visit) newCall() *residency.Call {
 		Stops:      v.unloads(),
 		Choice:     residency.Choice{NumCtx: v.Request.NumCtx, Options: v.runnerOptions()},
 		MayReload:  v.hasOtherOptions() || v.hasOtherWindow(),
+		HasTools:   v.Fields.Has(dialect.Tools),
 		IsDetour:   v.Detour != "",
 		ForCluster: !v.own || v.forCluster,
 		// A reserved node would otherwise unload the model after each response to its owner.
