@@ -85,7 +85,10 @@ func TestFieldGPUCorrectsAWrongEstimate(t *testing.T) {
 				t.Fatalf("got an estimate of %d bytes a token, want one that is 20 times off %d", estimate, perToken)
 			}
 
-			g.loadAt(g.url, 8192) // the sizes of two windows show what a token costs
+			// The sizes of two windows show what a token costs. A short prompt would share the loaded one.
+			g.awaitVerdict()
+			ask(t, "POST", g.url+"/api/generate", `{"model":"m","keep_alive":0}`)
+			g.loadAt(g.url, 8192)
 			eventually(t, "the node reports a measured cost", func() bool { return footprint().Measured })
 			measured := footprint().PerToken
 			t.Logf("estimated %d bytes a token and measured %d", estimate, measured)
