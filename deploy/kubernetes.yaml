@@ -1,4 +1,4 @@
-# Rendered from the Helm chart by `make manifest`, checksum fbc2df831aa6a973.
+# Rendered from the Helm chart by `make manifest`, checksum 11d796234f439042.
 # OllamaMax on Kubernetes 1.29 or later: pods with an Ollama each, which form one cluster. docs/containers.md says how to use it.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
