@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"testing"
 	"time"
@@ -376,5 +377,16 @@ func TestAnOverlongChatCostsNoLoadBesideAJobThatEvictsIt(t *testing.T) {
 		expect(t, 200, nativeChat.ask(a, 30_000))
 		job.Wait()
 		expectLoads(t, a, "other m other")
+	})
+}
+
+func TestAModelThatARescueHasShrunkIsRescuedInItsTurn(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := startCrowded(t, c)
+		nativeChat.expectWhole(t, a, a, 20_000)
+
+		long := nativeChat
+		long.body = strings.Replace(long.body, `"m"`, `"title"`, 1)
+		long.expectWhole(t, a, a, 40_000)
 	})
 }
