@@ -63,10 +63,8 @@ func (v *visit) claimUnlessHeld() <-chan struct{} {
 	return nil
 }
 
-// mayPrepare reports whether the model would stay loaded between a preparation and the prompt.
-func (v *visit) mayPrepare() bool {
-	return hasLocalRunner(&v.held) && !v.unloadsAfterwards() && !v.mayBeEvicted()
-}
+// mayPrepare reports whether the model can be loaded ahead of its prompt, and then stays unless another one evicts it.
+func (v *visit) mayPrepare() bool { return hasLocalRunner(&v.held) && !v.unloadsAfterwards() }
 
 // mayBeEvicted reports whether a call for another model may be waiting in Ollama for the memory of this call's model.
 func (v *visit) mayBeEvicted() bool {
