@@ -27,7 +27,7 @@ const (
 	// Why a node is unavailable to the cluster.
 	CauseOnBattery Cause = "on_battery"
 
-	// Why a model fails, its context window is no larger, or a machine is about to fail.
+	// Why a model fails, why a prompt did not fit in memory, or why a machine is about to fail.
 	CauseLacksMemory Cause = "lacks_memory"
 	CauseHeat        Cause = "heat"
 

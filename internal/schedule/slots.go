@@ -150,7 +150,7 @@ func (engine *engineState) followRestarts(shown cluster.Target, before map[*mode
 	}
 }
 
-// forgetLimit starts anew to find the limit, from the given source.
+// forgetLimit discards the limit, so that it is found again from the given source.
 func (stats *modelStats) forgetLimit(source limitSource) {
 	stats.stopTimers()
 	stats.capacity = capacity{limit: 1, source: source, trialBackoff: firstBackoff}

@@ -94,7 +94,7 @@ func (b *bid) requestsLike(r *cluster.Claim) (count int) {
 	return count
 }
 
-// awaitsTurn reports whether a background job must leave the bid's victims loaded for now. A job
+// awaitsTurn reports whether a background job must wait before it evicts the bid's victims. A job
 // with a time limit does not wait for a turn, and pause.go decides for one that was paused.
 func (s *Scheduler) awaitsTurn(round *round, b *bid, r *cluster.Claim) bool {
 	hasTimeLimit := !r.Deadline.IsZero() || s.settings.Load().queue.Wait > 0

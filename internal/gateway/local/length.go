@@ -90,7 +90,7 @@ func (v *visit) sendWithoutTruncation() (*http.Response, error) {
 	return v.sendAndJudge(v.request(v.Request.Path, rawjson.With(v.object(), field("truncate", "false"))), true)
 }
 
-// sureWindow returns the least window that the call gets. If its model is evicted first, Ollama chooses anew.
+// sureWindow returns the least window that the call gets. If its model is evicted first, Ollama chooses the window again.
 func (v *visit) sureWindow() int {
 	window := cmp.Or(v.report.Fit.Window, LeastWindow)
 	if v.namedWindow() == 0 && v.mayBeEvicted() {
