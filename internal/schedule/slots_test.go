@@ -19,6 +19,7 @@ func TestTheNumberOfSlotsIsLearnedUpAndDown(t *testing.T) {
 			c := gateway(t, ctx, []string{"m"}, e)
 			m := func(int) string { return "m" }
 			c.runClients(ctx, 12, 30*time.Second, 50, m)
+			e.most = 0 // all requests have waited inside for the first load
 			took := c.runClients(ctx, 12, 2*time.Minute, 50, m)
 			stats := c.Scheduler.engineState(cluster.EngineID{Node: "a"}).statsOf("m:latest")
 			if stats.limit != slots {

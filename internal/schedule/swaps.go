@@ -9,9 +9,9 @@ import (
 
 // If models do not fit together on the only Ollama that is worth using, that Ollama swaps them in
 // the order in which their requests arrive. Each load then serves the requests that wait inside it.
-// If a model got only its slots, it would be loaded more often than with Ollama alone. So while a
-// model waits for its load, its requests wait inside Ollama. New requests for the model that it
-// evicts gather in the queue until its earlier ones have ended, so that one load serves them all.
+// If a model got only its slots, it would be loaded more often than with Ollama alone. So while any
+// model waits for a load, all requests wait inside Ollama. New requests for a model that is known to be
+// evicted gather in the queue until its earlier ones have ended, so that one load serves them all.
 //
 // Background jobs stay in the queue, where more urgent requests can pass them. They can afford to
 // wait, so they take turns of a minute, which saves most of their loads.
@@ -46,11 +46,10 @@ func (b *bid) isOnlyChoice(round *round) bool {
 	return !slices.ContainsFunc(round.eligible, isAlternative)
 }
 
-// joinsSwap reports whether a request that has no free slot should go to the engine anyway, so that
-// the next load of its model serves it.
-func (s *Scheduler) joinsSwap(round *round, b *bid, r *cluster.Claim) bool {
-	awaitsLoad := !b.warm || !b.stats.loadingSince.IsZero()
-	if !awaitsLoad || r.Priority == cluster.Low || !r.Waits() {
+// joinsLoad reports whether a request that has no free slot should go to the engine anyway, so that
+// it keeps its place among the loads.
+func (s *Scheduler) joinsLoad(round *round, b *bid, r *cluster.Claim) bool {
+	if r.Priority == cluster.Low || !r.Waits() {
 		return false
 	}
 
@@ -59,23 +58,20 @@ func (s *Scheduler) joinsSwap(round *round, b *bid, r *cluster.Claim) bool {
 	if !hasRoom || !b.ordersLoads() {
 		return false
 	}
-	return s.hasRival(round, b, r) && b.isOnlyChoice(round)
+	return s.loadIsPending(round, b) && b.isOnlyChoice(round)
 }
 
-// hasRival reports whether requests that need another runner are at the bid's engine, or may be
-// waiting for it in a queue.
-func (s *Scheduler) hasRival(round *round, b *bid, r *cluster.Claim) bool {
-	if b.state.foreign > 0 || s.otherQueues > 0 {
-		return true
-	}
-
-	own := variantOf(r)
+// loadIsPending reports whether the bid's request, or one that is at its engine or in the queue, waits
+// for a load there. It asks for no rival model, because one that comes later would pass the queue.
+func (s *Scheduler) loadIsPending(round *round, b *bid) bool {
 	for queued := range round.waitedByVariant(&s.queue) {
-		if queued != own && b.state.models[queued.model] != nil {
+		if stats := b.state.models[queued.model]; stats != nil && !stats.isLoaded(round.now) {
 			return true
 		}
 	}
-	return len(b.state.running) > b.requestsLike(r)
+
+	isLoading := func(stats *modelStats) bool { return !stats.loadingSince.IsZero() }
+	return !b.warm || slices.ContainsFunc(b.state.everLoaded, isLoading)
 }
 
 // mustGather reports whether a request whose model is about to be evicted should stay in the queue

@@ -132,13 +132,35 @@ func TestTwoJobsCostAboutTheLoadsOfOllamaAlone(t *testing.T) {
 				atEachPairOfEntries(t, tc.option, func(t *testing.T, pc *clustertest.Node, entries [2]*clustertest.Node) {
 					runTwoJobs(tc.threads, bodies, func(job int, body string) { expect(t, 200, entries[job].Ask("POST", "/api/chat", body)) })
 
-					// The node first has to see that the models do not fit together, which may split two rounds.
-					if got := len(pc.Engine.Loads()); got > alone+4 {
-						t.Errorf("got %d loads, want at most four more than the %d of Ollama alone", got, alone)
+					// Two entry nodes may split a round, because each hears of the other's load late.
+					if got := len(pc.Engine.Loads()); got > alone+2 {
+						t.Errorf("got %d loads, want at most two more than the %d of Ollama alone", got, alone)
 					}
 				})
 			})
 		}
+	}
+}
+
+func TestARivalModelDoesNotPassTheRequestsThatCameBeforeIt(t *testing.T) {
+	for name, isLoaded := range map[string]bool{"during the first load": false, "with a loaded model": true} {
+		t.Run(name, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				pc := c.Start(1, twoLargeModels)[0]
+				if isLoaded {
+					timeOfChat(t, pc, "first", 10)
+				}
+
+				var threads sync.WaitGroup
+				for range 8 {
+					threads.Go(func() { timeOfChat(t, pc, "first", 10) })
+				}
+				time.Sleep(time.Second / 2)
+				timeOfChat(t, pc, "second", 10)
+				threads.Wait()
+				expectLoads(t, pc, "first second")
+			})
+		})
 	}
 }
 
