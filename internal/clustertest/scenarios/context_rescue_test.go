@@ -381,12 +381,23 @@ func TestAnOverlongChatCostsNoLoadBesideAJobThatEvictsIt(t *testing.T) {
 }
 
 func TestAModelThatARescueHasShrunkIsRescuedInItsTurn(t *testing.T) {
-	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
-		a := startCrowded(t, c)
-		nativeChat.expectWhole(t, a, a, 20_000)
+	for _, keepAlive := range []string{"5m", "-1s"} {
+		t.Run(keepAlive, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := startCrowded(t, c)
+				expect(t, 200, a.Ask("POST", "/api/generate", fmt.Sprintf(`{"model":"m","keep_alive":%q}`, keepAlive)))
+				nativeChat.expectWhole(t, a, a, 20_000)
 
-		long := nativeChat
-		long.body = strings.Replace(long.body, `"m"`, `"title"`, 1)
-		long.expectWhole(t, a, a, 40_000)
-	})
+				long := nativeChat
+				long.body = strings.Replace(long.body, `"m"`, `"title"`, 1)
+				long.expectWhole(t, a, a, 40_000)
+
+				time.Sleep(time.Hour)
+				isLoaded := strings.Contains(a.Ask("GET", "/api/ps", "").Body, `"m:latest"`)
+				if isPinned := keepAlive == "-1s"; isLoaded != isPinned {
+					t.Errorf("got m loaded after an hour: %t, want %t", isLoaded, isPinned)
+				}
+			})
+		})
+	}
 }

@@ -18,8 +18,8 @@ import (
 //
 //  1. Small idle models with large windows are loaded again with smallWindow, so that Ollama fits the prompt's model into the rest. Their
 //     next request reloads them within the room that they then have, and so evicts nothing.
-//  2. If that is not enough, all idle models are unloaded, except for pinned ones. Those go only for a paused job, which had its window
-//     before the pause, and they return after it.
+//  2. If that is not enough, the idle models are unloaded. A pinned one goes only for a model that would have had the memory without a
+//     node, which is a paused job's model or one that step 1 has shrunk. It is loaded again afterwards.
 
 const (
 	// smallWindow is what a small model keeps. Ollama would reload it at once for a request with tools if it had less.
@@ -39,7 +39,8 @@ type room struct {
 	window    int   // the loaded one
 	leastFree int64 // the least free VRAM since its load
 
-	rescued rescued
+	rescued   rescued
+	shrunkFor string // the runner to which a rescue has given this one's memory
 }
 
 // rescued is what the last rescues have given.
@@ -128,6 +129,7 @@ func (v *visit) makeRoom() {
 	v.updateRoom(func(r *room) {
 		r.rescued.afterUnloading = max(window, 1)
 		r.rescued.freeAfterwards = free
+		r.shrunkFor = ""
 	})
 }
 
@@ -185,7 +187,8 @@ func (v *visit) unloadable() []cluster.Loaded {
 		pinHolds := v.e.state.IsPinned(key) && v.Detour != cluster.ResumesJob
 		// A guest ends no keep-alive that is longer than Ollama's default.
 		isKept := pinHolds || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
-		return key == keyOf(v.held) || isKept || !isUnloadedByName
+		hasItsMemory := key == v.e.runnerOf(keyOf(v.held)).room.shrunkFor
+		return key == keyOf(v.held) || (isKept && !hasItsMemory) || !isUnloadedByName
 	})
 }
 
@@ -265,6 +268,7 @@ func (v *visit) refit(own cluster.Loaded, others []cluster.Loaded, keepsOthers b
 	if keepsOthers {
 		for i, l := range others {
 			v.warnOfRescue(v.e.load(v.ctx, loads[i], smallWindow, KeepAliveOf(l, now)))
+			v.e.updateRoom(keyIn(v.target, l), func(r *room) { r.shrunkFor = keyOf(v.held) })
 		}
 	}
 	v.warnOfRescue(v.e.load(v.ctx, load, 0, KeepAliveOf(own, now)))
@@ -295,8 +299,10 @@ func (v *visit) warnOfRescue(err error) {
 	}
 }
 
-func (v *visit) updateRoom(update func(*room)) {
-	v.e.mu.Lock()
-	defer v.e.mu.Unlock()
-	update(&v.e.runnerOf(keyOf(v.held)).room)
+func (v *visit) updateRoom(update func(*room)) { v.e.updateRoom(keyOf(v.held), update) }
+
+func (e *Engines) updateRoom(key string, update func(*room)) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	update(&e.runnerOf(key).room)
 }
