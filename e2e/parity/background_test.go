@@ -96,6 +96,7 @@ func (b backgroundJob) request(p *pen) request {
 	if b.job.route == generateRoute {
 		more := given(object{"think": b.thinks(), "images": when(b.hasPicture, asked.images), "context": when(b.hasContext, []int{1, 2, 3})})
 		r.body = strings.TrimSuffix(r.body, "}") + "," + strings.TrimPrefix(encode(more), "{")
+		r.imageRoom = imageRoom([]message{asked})
 	}
 	return r
 }

@@ -75,10 +75,14 @@ func (c *client) String() string {
 const systemPrompt = "You are QXzzzzz."
 
 func (c *client) request(history ...message) request {
-	return request{
+	r := request{
 		method: http.MethodPost, route: c.route, model: c.model, body: c.body(history),
-		imageRoom: imageRoom(history), numCtx: c.numCtx, keepAlive: c.keepAlive,
+		numCtx: c.numCtx, keepAlive: c.keepAlive,
 	}
+	if formats[c.route] != nil { // the other routes get only the texts
+		r.imageRoom = imageRoom(history)
+	}
+	return r
 }
 
 // body returns the request for a conversation.
