@@ -29,6 +29,10 @@ func (g *Gateway) deliver(x *exchange, req *request, a *attempt) {
 	}
 
 	g.takeHeaders(x, req, a)
+	// On this route, Ollama's errors lack their charset only if it was asked for a stream, and the client has not done that.
+	if req.delivery == aggregated && req.Path == dialect.GenerateRoute {
+		x.w.Header().Set("Content-Type", jsonType)
+	}
 	x.noteFailure(a)
 	a.readUsage(req)
 	x.detectTruncation(a.outcome.PromptTokens)

@@ -151,6 +151,27 @@ func TestOllamaWritesItsOwnBodiesOnTheRoutesOfAgents(t *testing.T) {
 	}
 }
 
+// On /api/generate, Ollama names the charset of an error only for a request without a stream.
+func TestAnAddedStreamDoesNotChangeTheContentTypeOfAnError(t *testing.T) {
+	for _, tc := range []struct {
+		form   dialect.Form
+		stream bool
+		want   string
+	}{
+		{dialect.Generate, false, jsonType},
+		{dialect.Generate, true, "application/json"},
+		{dialect.Chat, false, "application/json"},
+	} {
+		w := way{kind: cluster.Ollama, client: tc.form, engine: tc.form, stream: tc.stream, engines: 1}
+		got := w.askWith(t, script{}, func(bool) *http.Response {
+			return respond(http.StatusBadRequest, `{"error":"invalid format"}`, "Content-Type", "application/json")
+		})
+		if kind := got.Header().Get("Content-Type"); got.Code != http.StatusBadRequest || kind != tc.want {
+			t.Errorf("%v: got %d with %q, want 400 with %q", w, got.Code, kind, tc.want)
+		}
+	}
+}
+
 func TestWhatCannotBeAggregatedIsAskedForAsItCame(t *testing.T) {
 	h := newTestCluster(t, 2, nil, func(c *enginetest.Config) { c.Kind = enginetest.KindLlamaServer; c.Length = 40 })
 	h.engines[0].SetFault(enginetest.Fault{Kind: enginetest.FaultReset, After: 5})
