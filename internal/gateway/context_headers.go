@@ -16,7 +16,7 @@ const (
 	fitHeader    = "X-Ollamamax-Fit"
 
 	lengthFormat = "%d %d %d"
-	fitFormat    = "%d %d %d %t %d"
+	fitFormat    = "%d %d %d %t %d %d"
 )
 
 func (req *request) withLength(l local.Length) *request {
@@ -35,7 +35,7 @@ func (a *attempt) noteFit(f local.Fit) {
 	}
 
 	if a.x.isFromPeer {
-		a.x.w.Header().Set(fitHeader, fmt.Sprintf(fitFormat, f.Window, 0, f.RefusedTokens, f.Whole, f.Loading))
+		a.x.w.Header().Set(fitHeader, fmt.Sprintf(fitFormat, f.Window, 0, f.RefusedTokens, f.Whole, f.Loading, f.SentTokens))
 	} else {
 		a.x.progress.window.Store(int64(f.Window))
 	}
@@ -43,9 +43,6 @@ func (a *attempt) noteFit(f local.Fit) {
 
 // readLength reads lengthHeader. It returns the zero value for any other text.
 func readLength(text string) (l local.Length) {
-	if text == "" {
-		return l
-	}
 	_, err := fmt.Sscanf(text, lengthFormat, &l.Most, &l.Least, &l.IfTooLong)
 	if err != nil || l.IfTooLong > local.Refuse {
 		return local.Length{}
@@ -58,15 +55,15 @@ func readLength(text string) (l local.Length) {
 
 // readFit reads fitHeader. It returns the zero value for any other text.
 func readFit(text string) (f local.Fit) {
-	if text == "" {
-		return f
-	}
-	if _, err := fmt.Sscanf(text, fitFormat, &f.Window, new(int), &f.RefusedTokens, &f.Whole, &f.Loading); err != nil {
+	const required = 5 // release 0.11.0 does not send the last value
+	read, _ := fmt.Sscanf(text, fitFormat, &f.Window, new(int), &f.RefusedTokens, &f.Whole, &f.Loading, &f.SentTokens)
+	if read < required {
 		return local.Fit{}
 	}
 
 	f.Window = cluster.BoundedTokens(f.Window)
 	f.RefusedTokens = cluster.BoundedTokens(f.RefusedTokens)
+	f.SentTokens = cluster.BoundedTokens(f.SentTokens)
 	f.Loading = min(max(f.Loading, 0), local.LoadTimeout)
 	return f
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
 // truncationHeader tells the client that the engine has truncated the prompt. Its value is the context window, in tokens.
@@ -23,13 +24,13 @@ type possibleTruncation struct {
 
 // noteTruncation records what is known about the prompt of the response that the client gets.
 func (x *exchange) noteTruncation(req *request, a *attempt) {
-	if a.resp.StatusCode != http.StatusOK || !a.outcome.MayBeTruncated || a.window == 0 {
+	if !a.outcome.MayBeTruncated || a.window == 0 {
 		return
 	}
 
 	x.truncation.unwanted = !req.has(dialect.Truncation)
 	x.truncation.numCtx = req.NumCtx
-	if a.truncated {
+	if a.leastTokens >= a.window {
 		x.setTruncation(a.window)
 		return
 	}
@@ -114,8 +115,8 @@ func (g *Gateway) reportTruncation(x *exchange) {
 
 // reportRefusal tells Deps.NoteTruncation of a prompt that no window holds, and that Ollama refuses instead of truncating it. The client
 // then compacts its conversation, and its user does not see why.
-func (g *Gateway) reportRefusal(req *request, a *attempt, tokens int) {
-	if a.isLastChoice && req.ExpectsRefusal && g.deps.NoteTruncation != nil {
-		g.deps.NoteTruncation(req.Key(), tokens, a.window, 0)
+func (g *Gateway) reportRefusal(req *request, a *attempt) {
+	if local.IsTooLong(a.leastTokens, a.window) && req.ExpectsRefusal && g.deps.NoteTruncation != nil {
+		g.deps.NoteTruncation(req.Key(), a.leastTokens, a.window, 0)
 	}
 }

@@ -1,7 +1,6 @@
 package gateway
 
 import (
-	"fmt"
 	"net/http"
 	"strings"
 	"testing"
@@ -64,7 +63,7 @@ func TestASuccessorNeedsAContextWindowThatNoHeartbeatHasReported(t *testing.T) {
 		h := gatewayOf(t, byWindow{nodes[1:]}, nodes, func(string, *http.Request) (*http.Response, error) {
 			asked++
 			resp := streamOf(dialect.Generate, twoRecords[dialect.Generate][0])
-			resp.Header.Set(fitHeader, fmt.Sprintf(fitFormat, 16384, 4096, 0, true, 0))
+			resp.Header.Set(fitHeader, "16384 4096 0 true 0")
 			return resp, nil
 		})
 

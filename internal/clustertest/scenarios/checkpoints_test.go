@@ -42,9 +42,11 @@ func (p *prefixWatch) wrap(engine http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		r.Body = io.NopCloser(bytes.NewReader(body))
-		if gjson.GetBytes(body, "_debug_render_only").Bool() {
+		switch {
+		case gjson.GetBytes(body, "_count_only").Bool(): // it checks the length, and is no part of a checkpoint
+		case gjson.GetBytes(body, "_debug_render_only").Bool():
 			p.renders.Add(1)
-		} else if r.URL.Path == "/api/chat" {
+		case r.URL.Path == "/api/chat":
 			p.prompts.Add(1)
 		}
 

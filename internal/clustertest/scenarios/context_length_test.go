@@ -125,6 +125,41 @@ func TestAnOllamaThatKeepsNoModelLoadsOnceForEachLongPrompt(t *testing.T) {
 	})
 }
 
+// The node cannot know of OLLAMA_KEEP_ALIVE=0 before the first load.
+func TestTheFirstLongChatCostsOneLoadWhateverTheKeepAlive(t *testing.T) {
+	cannotCount := func(r chatRoute) bool { return r.path == "/api/generate" }
+	for _, route := range slices.DeleteFunc(slices.Clone(chatRoutes), cannotCount) {
+		for _, unloads := range []bool{false, true} {
+			t.Run(fmt.Sprintf("%s, unloads=%t", route.path, unloads), func(t *testing.T) {
+				simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+					keepAlive := func(s *clustertest.Setup) { s.Engine.Unloads = unloads }
+					nodes := c.Start(2, desktop(8), tokenGap(time.Second), keepAlive, onlyAnEntry)
+					route.expectTooLong(t, nodes[1], nodes[0], 25_000)
+					expectLoads(t, nodes[0], "m")
+				})
+			})
+		}
+	}
+}
+
+// The engine counts three tokens for each word, so neither the words nor the size of the prompt show that it is too long.
+func TestTheTruncationOfTheFirstChatIsReportedByItsCount(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		countsMore := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
+			if gjson.GetBytes(body, "_count_only").Bool() {
+				fmt.Fprint(w, `{"_debug_info":{"prompt_limit":{"n_prompt_tokens":9000,"n_ctx":8192}}}`)
+				return
+			}
+			engine.ServeHTTP(w, r)
+		})
+		nodes := c.Start(2, desktop(8), countsMore, onlyAnEntry)
+		got := expect(t, 200, nativeChat.with(`"options":{"num_ctx":8192},`).ask(nodes[1], 3000))
+		if window := truncationOf(got); window != "8192" {
+			t.Errorf("got the truncation %q, want 8192", window)
+		}
+	})
+}
+
 func TestAPromptThatIsTooLongGetsOllamasOwnResponse(t *testing.T) {
 	for name, tc := range map[string]struct{ path, fields string }{
 		"a chat":            {"/api/chat", ``},

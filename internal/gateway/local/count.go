@@ -37,14 +37,17 @@ func (v *visit) measure() int {
 	return fields.LeastTokens()
 }
 
+// canCount reports whether Ollama can count the call's tokens once its model is loaded. It counts no images.
+func (v *visit) canCount() bool {
+	isText := v.generates() && v.Request.Images == 0 && v.Request.Path != dialect.GenerateRoute
+	return isText && v.Body.Len() <= maxConverted && !v.target.Engine.PredatesFitting()
+}
+
 // count has Ollama count a chat's tokens, and returns them with the window. Both are 0 if that is not possible, or might load the model.
 // A count takes no slot, and leaves the KV cache alone.
 func (v *visit) count() (tokens, window int) {
-	// Ollama counts no images.
-	isText := v.generates() && v.Request.Images == 0 && v.Request.Path != dialect.GenerateRoute
-	canCount := isText && v.Body.Len() <= maxConverted && !v.target.Engine.PredatesFitting()
 	_, isLoaded := v.loaded()
-	if !canCount || !isLoaded || !v.mayPrepare() {
+	if !v.canCount() || !isLoaded || !v.mayPrepare() {
 		return 0, 0
 	}
 

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -42,12 +43,16 @@ const (
 type Fit struct {
 	Window        int           // the window that the prompt got
 	RefusedTokens int           // a lower bound for the length of the prompt, if it was refused
+	SentTokens    int           // the same, if it was measured only after it had been sent
 	Whole         bool          // the prompt was not truncated
 	Loading       time.Duration // the time spent on loads ahead of the prompt
 }
 
 // LeastWindow is assumed for an engine that does not tell its context window.
 const LeastWindow = 512
+
+// IsTooLong reports whether a window is known, and leaves a prompt of so many tokens no room for a response.
+func IsTooLong(tokens, window int) bool { return window > 0 && tokens >= window }
 
 // sendIfItFits sends the call, or refuses it as its Length asks. It fills in v.report.Fit.
 func (v *visit) sendIfItFits() (*http.Response, error) {
@@ -63,26 +68,50 @@ func (v *visit) sendIfItFits() (*http.Response, error) {
 	}
 
 	switch {
-	case fit.Window > 0 && v.Length.Least >= fit.Window:
+	case IsTooLong(v.Length.Least, fit.Window):
 		return v.refusal(v.Length.Least), nil
+	case v.isFirstLoad() && v.canCount():
+		return v.sendAndMeasure()
 	case v.isNative():
 		return v.sendWithoutTruncation()
 	case v.Fields.ExpectsRefusal() && !v.target.Engine.PredatesFitting():
 		return v.sendAndJudge(v.withUsage(), true)
 	}
 
-	if tokens := v.measure(); fit.Window > 0 && tokens >= fit.Window {
+	if tokens := v.measure(); IsTooLong(tokens, fit.Window) {
 		return v.refusal(tokens), nil
 	}
 	return v.sendAndJudge(v.withUsage(), false)
+}
+
+// isFirstLoad reports whether the model's only holder has to load it into an empty Ollama whose keep-alive is not known yet. A refusal
+// could gain neither another engine nor a rescue, and with OLLAMA_KEEP_ALIVE=0 each call ahead of the prompt would cost a load.
+func (v *visit) isFirstLoad() bool {
+	v.e.mu.Lock()
+	isUnknown := v.e.state.ServerKeepAlive() == 0
+	v.e.mu.Unlock()
+	return isUnknown && v.isLoadDue() && len(v.target.Loaded) == 0 && v.isOnlyReplica()
+}
+
+// sendAndMeasure sends the call as it came, and measures its prompt afterwards, unless that would load the model again.
+func (v *visit) sendAndMeasure() (*http.Response, error) {
+	resp, err := v.sendAndJudge(v.withUsage(), false)
+	v.e.tell(residency.Responded{Call: v.call})
+	v.hasLoaded = v.refresh()
+
+	if loaded, _ := v.loaded(); v.e.staysLoaded(v.call.Key, loaded) {
+		defer v.releaseLoads()
+		v.report.Fit.SentTokens = v.measure()
+	}
+	return resp, err
 }
 
 // sendWithoutTruncation sends a call of Ollama's own API so that a long prompt is refused. Ollama does that only once the call has a slot,
 // which it would then have to wait for again. So a prompt that is probably too long is counted first.
 func (v *visit) sendWithoutTruncation() (*http.Response, error) {
 	fit := &v.report.Fit
-	if fit.Window > 0 && v.Request.Tokens(dialect.BytesPerToken) >= fit.Window {
-		if tokens, window := v.count(); window > 0 && tokens >= window {
+	if IsTooLong(v.Request.Tokens(dialect.BytesPerToken), fit.Window) {
+		if tokens, window := v.count(); IsTooLong(tokens, window) {
 			fit.Window = window
 			return v.refusal(tokens), nil
 		}
@@ -101,10 +130,11 @@ func (v *visit) sureWindow() int {
 
 // mustCheck reports whether a long prompt is to be refused. That is not worth a second load if no other engine could take the prompt.
 func (v *visit) mustCheck() bool {
-	isOnlyReplica := len(v.e.deps.View().Replicas(v.Request.Key())) <= 1
-	costsLoadInVain := isOnlyReplica && (v.unloadsAfterwards() || v.mayBeEvicted())
+	costsLoadInVain := v.isOnlyReplica() && (v.unloadsAfterwards() || v.mayBeEvicted())
 	return v.Length.IfTooLong != LeaveToEngine && !costsLoadInVain
 }
+
+func (v *visit) isOnlyReplica() bool { return len(v.e.deps.View().Replicas(v.Request.Key())) <= 1 }
 
 // sendAndJudge sends the prompt, and completes v.report.Fit. isRefusable says that the engine refuses it if it is too long. The node's
 // refusal then takes the place of the engine's.
