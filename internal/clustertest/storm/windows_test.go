@@ -176,9 +176,19 @@ func (s *storm) checkLoads(m *member) {
 	for id, windows := range byRequest {
 		s.count(fmt.Sprint("loads for a request: ", len(windows)))
 		if most := maxLoads + s.repeatsOn(m, id); len(windows) > most {
-			s.t.Errorf("%s has made %s load the windows %v, want at most %d", id, m.name, windows, most)
+			s.t.Errorf("%s has made %s load the windows %v, want at most %d\n%v\n%s",
+				id, m.name, windows, most, s.exchanges[id], m.describeLoads())
 		}
 	}
+}
+
+// describeLoads returns a line for each load of a node's engine.
+func (m *member) describeLoads() string {
+	var b strings.Builder
+	for _, l := range m.Engine.Loads() {
+		fmt.Fprintf(&b, "%s: %s loads %s with %d tokens for %q\n", clock(l.At), m.name, l.Model, l.Context, l.RequestID)
+	}
+	return b.String()
 }
 
 // repeatsOn returns how often an engine has got a request again, as after a pause or a fault. Each time, its model may have been evicted.
