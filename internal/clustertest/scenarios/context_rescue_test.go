@@ -401,3 +401,18 @@ func TestAModelThatARescueHasShrunkIsRescuedInItsTurn(t *testing.T) {
 		})
 	}
 }
+
+// The stop must not be taken for OLLAMA_KEEP_ALIVE=0, with which no prompt is counted.
+func TestAStopDuringTheFirstRequestLeavesLaterPromptsChecked(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, desktop(12), func(s *clustertest.Setup) { s.Engine.FirstToken = 20 * time.Second })[0]
+		first := send(t, a, "first", agentMessages.path, agentMessages.bodyOf(10))
+		time.Sleep(15 * time.Second)
+		expect(t, 200, a.Ask("POST", "/api/generate", `{"model":"m","keep_alive":0}`))
+		expect(t, 200, first.wait())
+
+		askDirectly(t, a, "/api/generate", `{"model":"title"}`)
+		time.Sleep(news)
+		chatCompletions.expectWhole(t, a, a, 20_000)
+	})
+}

@@ -35,8 +35,11 @@ type (
 		// MayLoad is false while the node is reserved.
 		MayLoad bool
 	}
-	// KeepAliveSeen has the keep-alive of a model that was loaded without one, which is OLLAMA_KEEP_ALIVE.
-	KeepAliveSeen struct{ KeepAlive time.Duration }
+	// KeepAliveSeen has the keep-alive of a runner that was loaded without one, which is OLLAMA_KEEP_ALIVE.
+	KeepAliveSeen struct {
+		Key       string
+		KeepAlive time.Duration
+	}
 	// Preloaded says that a runner is meant to stay loaded for everybody.
 	Preloaded struct{ Key string }
 	// Displaced says that the node has unloaded a pinned model to make room for a detour. See Call.IsDetour.

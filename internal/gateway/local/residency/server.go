@@ -22,6 +22,11 @@ func (s server) defaultKeepAlive() time.Duration { return cmp.Or(s.keepAlive, De
 func (s *State) ServerKeepAlive() time.Duration { return s.server.keepAlive }
 
 func (e KeepAliveSeen) apply(s *State, _ time.Time) {
+	// A stop or another call's keep_alive has replaced the server's.
+	if s.find(e.Key).sent != 0 {
+		return
+	}
+
 	// A model that is gone at once may have been evicted for another call. It surely was if Ollama has kept a model since its start.
 	mayBeEvicted := s.calls > 1 || s.server.keepAlive != 0
 	if e.KeepAlive != AtOnce || !mayBeEvicted {

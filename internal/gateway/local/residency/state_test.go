@@ -167,3 +167,16 @@ func TestOnlyAModelThatAppearsBesideAnotherHadNeighbors(t *testing.T) {
 	s.listAll(s.entry("b", 32768, time.Hour))
 	check("after a reload of b", false, false)
 }
+
+func TestAnotherCallsKeepAliveIsNotTakenForTheServers(t *testing.T) {
+	for _, keepAlive := range []time.Duration{AtOnce, time.Hour, Forever} {
+		s := newScript()
+		s.tell(Arrived{&Call{Key: "a", Model: "a"}})
+		s.serve(&Call{Key: "a", KeepAlive: keepAlive})
+		s.tell(KeepAliveSeen{Key: "a", KeepAlive: keepAlive})
+
+		if got := s.ServerKeepAlive(); got != 0 {
+			t.Errorf("after a call with %v, got the server's keep-alive %v, want it unknown", keepAlive, got)
+		}
+	}
+}
