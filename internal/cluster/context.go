@@ -15,6 +15,8 @@ const (
 	imageTokens = 1024
 	// UsualContext is assumed for an engine that does not report its context window, in tokens. It is the smallest default of an Ollama.
 	UsualContext = 4096
+	// LeastContext is the number of tokens that is assumed to fit into any context window.
+	LeastContext = 512
 )
 
 // Overlong is what a request's earlier attempts have shown of a prompt that did not fit a context window.

@@ -48,9 +48,6 @@ type Fit struct {
 	Loading       time.Duration // the time spent on loads ahead of the prompt
 }
 
-// LeastWindow is assumed for an engine that does not tell its context window.
-const LeastWindow = 512
-
 // IsTooLong reports whether a window is known, and leaves a prompt of so many tokens no room for a response.
 func IsTooLong(tokens, window int) bool { return window > 0 && tokens >= window }
 
@@ -121,7 +118,7 @@ func (v *visit) sendWithoutTruncation() (*http.Response, error) {
 
 // sureWindow returns the least window that the call gets. If its model is evicted first, Ollama chooses the window again.
 func (v *visit) sureWindow() int {
-	window := cmp.Or(v.report.Fit.Window, LeastWindow)
+	window := cmp.Or(v.report.Fit.Window, cluster.LeastContext)
 	if v.namedWindow() == 0 && v.mayBeEvicted() {
 		return min(window, cluster.UsualContext)
 	}
