@@ -46,6 +46,12 @@ func (s *Scheduler) Admit(r *cluster.Claim, engine cluster.Target, try bool) (*c
 	b := s.newBid(round, replicas[own], r)
 	s.estimateSpeed(round, &b, r)
 	s.estimate(round, &b, r)
+	// The job's gateway cannot know yet that another model's turn has begun, which this request would end at once.
+	missedTurn := b.blocked > 0 && r.Priority == cluster.Low && now.Sub(b.state.jobLoadedAt) < pauseIsHeardIn
+	if missedTurn {
+		return nil, cluster.Slots{Busy: b.limit, Total: b.limit}
+	}
+
 	waitsOnlyForMemory := b.blocked > 0 && b.busy < b.limit
 	isTrial := try && b.trial
 	mayHaveSlot := b.free || waitsOnlyForMemory || isTrial

@@ -194,7 +194,7 @@ func TestTwoEndlessBackgroundJobsGetAMinuteEach(t *testing.T) {
 		before := len(pc.Engine.Loads())
 		time.Sleep(5 * time.Minute)
 		if got := len(pc.Engine.Loads()) - before; got < 4 || got > 5 {
-			t.Errorf("got %d loads in five minutes, want 4 or 5", got)
+			t.Errorf("got %d loads in five minutes, want 4 or 5; loads: %+v", got, pc.Engine.Loads())
 		}
 	})
 }
