@@ -95,6 +95,40 @@ func TestALoadAheadOfAPromptWithToolsIsNotRepeated(t *testing.T) {
 	})
 }
 
+func TestARescueKeepsTheWindowThatToolsHaveGot(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		a := c.Start(1, desktop(7))[0]
+		a.Engine.TakeVRAM(2 << 30)
+		expect(t, 200, nativeChat.with(withTools).ask(a, 100))
+		time.Sleep(time.Minute)
+		a.Engine.TakeVRAM(0)
+
+		nativeChat.expectTooLong(t, a, a, 17_000)
+		expectLoads(t, a, "m:16384 m:16384")
+	})
+}
+
+// The game leaves room for as many tokens as tools would get.
+func TestAModelWithoutToolsIsRescuedFromTheWindowOfTools(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		refusesTools := inFrontOfEngine(func(engine http.Handler, w http.ResponseWriter, r *http.Request, body []byte) {
+			if gjson.GetBytes(body, "tools").Exists() {
+				http.Error(w, `{"error":"m does not support tools"}`, http.StatusBadRequest)
+				return
+			}
+			engine.ServeHTTP(w, r)
+		})
+		a := c.Start(1, desktop(12), refusesTools)[0]
+		a.Engine.TakeVRAM(4480 << 20)
+		expect(t, 200, nativeChat.ask(a, 100))
+		time.Sleep(time.Minute)
+		a.Engine.TakeVRAM(0)
+
+		nativeChat.expectWhole(t, a, a, 30_000)
+		expectLoads(t, a, "m:16384 m")
+	})
+}
+
 func TestChecksCostNoLoadsIfTwoModelsEvictEachOther(t *testing.T) {
 	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
 		a := c.Start(1, desktop(12), func(s *clustertest.Setup) { s.Engine.MaxLoadedModels = 1 })[0]

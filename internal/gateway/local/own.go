@@ -22,6 +22,8 @@ type ownCall struct {
 	model    string
 	options  string // see residency.Choice
 	hasTools bool   // the model is loaded for a request with tools
+	// keepsToolsWindow says that the model has the least window for tools. A load without them could get a smaller one.
+	keepsToolsWindow bool
 	// forCluster makes a model that it loads the cluster's. Other calls may reload one of the owner's models, which must remain the owner's.
 	forCluster bool
 	isAdmitted bool // it carries out a residency.Load
@@ -30,7 +32,12 @@ type ownCall struct {
 // callLike returns a call that loads a model with the options of a loaded one, and for the same owner.
 func (e *Engines) callLike(l cluster.Loaded) ownCall {
 	runner := e.status(keyIn(e.main(), l))
-	return ownCall{model: l.Name, options: runner.ChoiceForLoad().Options, forCluster: runner.IsClusters}
+	return ownCall{
+		model:            l.Name,
+		options:          runner.ChoiceForLoad().Options,
+		keepsToolsWindow: l.ContextLength == smallWindow,
+		forCluster:       runner.IsClusters,
+	}
 }
 
 // object returns the body to which the call's other fields are added.
@@ -91,8 +98,11 @@ func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main()
 // load loads a model with a window of so many tokens, or with the one that Ollama chooses if that is 0.
 func (e *Engines) load(ctx context.Context, own ownCall, tokens int, keepAlive time.Duration) error {
 	fields := append(keepAliveField(keepAlive), optionsField(own.object().Get("options"), tokens)...)
-	if own.hasTools {
-		return e.sendOwn(ctx, dialect.ChatRoute, own, append(fields, anyTool)...)
+	if own.hasTools || own.keepsToolsWindow {
+		// Ollama refuses this for a model that cannot call tools, which is then loaded without them.
+		if e.sendOwn(ctx, dialect.ChatRoute, own, append(fields, anyTool)...) == nil {
+			return nil
+		}
 	}
 
 	err := e.sendOwn(ctx, dialect.GenerateRoute, own, fields...)
