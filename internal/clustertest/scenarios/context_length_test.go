@@ -159,6 +159,17 @@ func TestAnOllamaThatKeepsNoModelLoadsOnceForEachLongPrompt(t *testing.T) {
 	})
 }
 
+func TestALongPromptLoadsOnceIfItsReloadEndsAnEarlierKeepAlive(t *testing.T) {
+	onEachRoute(t, func(t *testing.T, c *clustertest.Cluster, route chatRoute) {
+		a := c.Start(1, desktop(8), tokenGap(time.Second), func(s *clustertest.Setup) { s.Engine.Unloads = true })[0]
+		expect(t, 200, nativeChat.ask(a, 10))
+		expect(t, 200, nativeChat.with(`"keep_alive":"1h","options":{"num_ctx":2048},`).ask(a, 10))
+
+		route.expectTooLong(t, a, a, 25_000)
+		expectLoads(t, a, "m m:2048 m")
+	})
+}
+
 // The node cannot know of OLLAMA_KEEP_ALIVE=0 before the first load.
 func TestTheFirstLongChatCostsOneLoadWhateverTheKeepAlive(t *testing.T) {
 	cannotCount := func(r chatRoute) bool { return r.path == "/api/generate" }
