@@ -206,6 +206,30 @@ func TestAJobIsPausedIfTheGaugesShowThatAChatWaits(t *testing.T) {
 	}
 }
 
+// lateJob is the Pauser of a job that first has to find out whether it can be continued.
+type lateJob struct {
+	pauseCounter
+	pausableAt time.Time
+}
+
+func (j *lateJob) MayPause() bool { return time.Now().After(j.pausableAt) }
+
+func TestAJobThatBecomesPausableAfterAChatHasArrivedIsPaused(t *testing.T) {
+	withGauges(t, 10e9, func(t *testing.T, pc *gaugedPC) {
+		job := &lateJob{pausableAt: time.Now().Add(time.Second)}
+		r := job.job()
+		r.Pauser = job
+		pc.Try(r, nil).Began()
+		pc.Try(shortChat(), nil)
+
+		pc.show(2, 0, 200*time.Millisecond) // a busy machine tokenizes the chat slowly
+		pc.show(1, 1, 2*time.Second)
+		if job.pauses == 0 {
+			t.Error("got no pause, want one")
+		}
+	})
+}
+
 func TestAJobDoesNotStayInsideAnEngineThatHasNoSlotForIt(t *testing.T) {
 	withGauges(t, 0, func(t *testing.T, pc *gaugedPC) {
 		var first, second pauseCounter
