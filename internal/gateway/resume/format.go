@@ -27,8 +27,11 @@ func FormatOf(resp Response, facts Facts) *Format {
 	return newFormat(r.schema)
 }
 
-// anyObject is the schema of the format "json".
-const anyObject = `{"type":"object"}`
+// anyJSON is Ollama's format for any JSON object, and anyObject is its schema.
+const (
+	anyJSON   = `"json"`
+	anyObject = `{"type":"object"}`
+)
 
 // The limits of a schema that is checked: its bytes, and its values with all references expanded.
 const (
@@ -36,8 +39,12 @@ const (
 	maxSchemaValues = 2000
 )
 
-// newFormat compiles a JSON schema. It returns nil if the schema is invalid, too large, or cannot be checked completely.
+// newFormat compiles a JSON schema, or anyJSON. It returns nil if the schema is invalid, too large, or cannot be checked completely.
 func newFormat(text []byte) *Format {
+	if string(text) == anyJSON {
+		text = []byte(anyObject)
+	}
+
 	var plain any
 	var schema jsonschema.Schema
 	if len(text) > maxSchemaBytes || json.Unmarshal(text, &plain) != nil || json.Unmarshal(text, &schema) != nil {
@@ -125,7 +132,7 @@ func BeginsJSON(text []byte) bool {
 	return errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, io.EOF) || json.Valid(text)
 }
 
-// schemaIn returns the schema in a response format of the /v1 routes, or nil if it has none.
+// schemaIn returns the schema in a response format of the /v1 routes, anyJSON for any object, or nil if it has none.
 func schemaIn(format rawjson.Value) []byte {
 	for _, schema := range []rawjson.Value{format.Get("json_schema").Get("schema"), format.Get("schema")} {
 		if schema.IsObject() {
@@ -133,7 +140,7 @@ func schemaIn(format rawjson.Value) []byte {
 		}
 	}
 	if format.Get("type").Inside().Is("json_object") {
-		return []byte(anyObject)
+		return []byte(anyJSON)
 	}
 	return nil
 }

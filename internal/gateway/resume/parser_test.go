@@ -120,7 +120,7 @@ func TestThinkingGoesOnAfterTheTextOfAContext(t *testing.T) {
 	if got, want := sent.Get("prompt").Str, prompt+"<think>Let me"; got != want {
 		t.Errorf("got the prompt %q, want %q", got, want)
 	}
-	if got, want := sent.Get("[raw,template,context,think,format]").Raw, `["{{ .Prompt }}",[],true,{"type":"object"}]`; got != want {
+	if got, want := sent.Get("[raw,template,context,think,format]").Raw, `["{{ .Prompt }}",[],true,"json"]`; got != want {
 		t.Errorf("got the fields %s, want %s", got, want)
 	}
 }

@@ -15,7 +15,7 @@ type request struct {
 	path       string
 	tools      bool   // the model may call tools
 	format     bool   // the response follows a grammar
-	schema     []byte // the JSON schema of that grammar; nil if it has none
+	schema     []byte // the JSON schema of that grammar, or anyJSON; nil if it has none
 	choices    int    // how many responses the client wants at once
 	appendable bool   // PrefillBody can add text at the end of the prompt
 }
@@ -48,9 +48,6 @@ func (r *request) readOllamasProperties() {
 		r.schema = schemaIn(r.Get("response_format"))
 	case dialect.ResponsesRoute:
 		r.schema = schemaIn(r.Get("text").Get("format"))
-	}
-	if string(r.schema) == `"json"` {
-		r.schema = []byte(anyObject)
 	}
 	r.format = isFormatSet(r.schema)
 }
