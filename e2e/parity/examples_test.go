@@ -60,9 +60,13 @@ func shortTextOfAJobBeforeDirectReload(t *testing.T) {
 	owner := visitor{client: &client{name: "the owner", route: chatRoute, model: gemma, numCtx: 8192}, tokens: 20, style: prose}
 	owner.directly = true
 
+	// The node has the job's prompt rendered when its response begins, which takes at most so long. A direct request that overtook a
+	// rendering would cost a load too, but no node can see that request.
+	const checksEndWithin = 4 * time.Second
+
 	d := beginDay(t, setup{room: 32768, settings: settings{"OLLAMA_KEEP_ALIVE=0"}})
 	for number := 1; number <= 3; number++ {
-		d.follow(overlap{number: number, holdIn: inResponse, visitors: []visitor{job, owner}})
+		d.follow(overlap{number: number, holdIn: inResponse, holdAlone: checksEndWithin, visitors: []visitor{job, owner}})
 	}
 }
 

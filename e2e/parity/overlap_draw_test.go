@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"slices"
 	"strings"
+	"time"
 )
 
 // phase is where the runner holds the first request of an overlap.
@@ -24,6 +25,8 @@ type overlap struct {
 	holdIn   phase
 	// waitsOutQueue lets a request reach Ollama before the next one is sent, even if the node's queue keeps it for some seconds.
 	waitsOutQueue bool
+	// holdAlone is how long the first request is held before the others are sent.
+	holdAlone time.Duration
 }
 
 // visitor is one request of an overlap.

@@ -78,6 +78,7 @@ func (o overlap) play(d *day) {
 	}
 
 	m.holdFirst()
+	time.Sleep(o.holdAlone)
 	for _, v := range o.visitors[1:] {
 		m.sendMeanwhile(v)
 	}
