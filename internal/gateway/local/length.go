@@ -87,7 +87,9 @@ func (v *visit) isFirstLoad() bool {
 	v.e.mu.Lock()
 	isUnknown := v.e.state.ServerKeepAlive() == 0
 	v.e.mu.Unlock()
-	return isUnknown && v.isLoadDue() && len(v.target.Loaded) == 0 && v.isOnlyReplica()
+
+	loadsAlone := v.isLoadDue() && len(v.target.Loaded) == 0
+	return isUnknown && loadsAlone && v.isOnlyReplica()
 }
 
 // sendAndMeasure sends the call as it came, and measures its prompt afterwards, unless that would load the model again.
