@@ -187,8 +187,8 @@ func (v *visit) unloadable() []cluster.Loaded {
 		pinHolds := v.e.state.IsPinned(key) && v.Detour != cluster.ResumesJob
 		// A guest ends no keep-alive that is longer than Ollama's default.
 		isKept := pinHolds || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
-		hasItsMemory := key == v.e.runnerOf(keyOf(v.held)).room.shrunkFor
-		return key == keyOf(v.held) || (isKept && !hasItsMemory) || !isUnloadedByName
+		mustStay := isKept && key != v.e.runnerOf(keyOf(v.held)).room.shrunkFor
+		return key == keyOf(v.held) || mustStay || !isUnloadedByName
 	})
 }
 
