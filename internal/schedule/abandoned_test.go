@@ -69,3 +69,19 @@ func TestABacklogSendsNoRequestWhereItsCallerHasGivenUp(t *testing.T) {
 		})
 	}
 }
+
+func TestABacklogSendsNoRequestToAnUnmeasuredCPU(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := pcAndNAS(t)
+		s.Try(prompt(100), mains("nas"))
+		statsOn(s, "pc", "m:latest").hadIdleSlotAt = time.Now().Add(-5 * time.Minute)
+		for i := range 3 {
+			go s.Acquire(t.Context(), from("chat", i), nil)
+			synctest.Wait()
+		}
+
+		if got := s.Length(); got != 3 {
+			t.Errorf("got %d waiting requests, want all 3 to wait for the PC", got)
+		}
+	})
+}
