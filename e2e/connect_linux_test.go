@@ -132,7 +132,7 @@ func newPausingModel() *pausingModel {
 	var all []accident
 	for _, a := range accidents {
 		for _, path := range chatRoutes {
-			if !a.schema && !families[0].mayLose(a) {
+			if !a.schema && families[0].writes(a) && !families[0].mayLose(a) {
 				all, model.paths = append(all, a), append(model.paths, path)
 			}
 		}

@@ -52,6 +52,7 @@ type family struct {
 
 	alwaysThinks bool
 	oneCall      bool // its parser reads only one block of calls
+	holdsCalls   bool // its parser passes all calls on at the end of the response
 	lateThoughts bool // its parser passes thinking on only when white space follows
 }
 

@@ -27,17 +27,17 @@ const openTemplate = `{{ range .Tools }}{{ . }}{{ end }}{{ range $i, $m := .Mess
 	`{{ if .ToolCalls }}<tool_call>{{ range .ToolCalls }}{"name": "{{ .Function.Name }}", "arguments": {{ .Function.Arguments }}}{{ end }}</tool_call>{{ end }}` +
 	`{{ if not $last }}[end]{{ else if ne .Role "assistant" }}[end][assistant]{{ end }}{{ end }}`
 
-// families has the first two for `make test-all`. e2e/README.md lists them all.
+// families has the first three for `make test-all`. e2e/README.md lists them all.
 var families = []family{
-	{name: "qwen3.5", renderer: "qwen3.5", parser: "qwen3.5", think: thinkTags, call: xmlCall},
+	{name: "qwen3.5", renderer: "qwen3.5", parser: "qwen3.5", think: thinkTags, call: xmlCall, holdsCalls: true},
 	{
 		name: "gemma4", renderer: "gemma4-large", parser: "gemma4", closes: true, think: [2]string{"<|channel>thought\n", "<channel|>"},
 		call: [2]string{`<|tool_call>call:run{what:<|"|>`, `<|"|>}<tool_call|>`},
 	},
-
-	{name: "qwen3.8", renderer: "qwen3.8", parser: "qwen3.5", think: thinkTags, call: xmlCall},
-	{name: "qwen3-coder", renderer: "qwen3-coder", parser: "qwen3-coder", call: xmlCall},
 	{name: "qwen3-vl-instruct", renderer: "qwen3-vl-instruct", parser: "qwen3-vl-instruct", call: jsonCall},
+
+	{name: "qwen3.8", renderer: "qwen3.8", parser: "qwen3.5", think: thinkTags, call: xmlCall, holdsCalls: true},
+	{name: "qwen3-coder", renderer: "qwen3-coder", parser: "qwen3-coder", call: xmlCall, holdsCalls: true},
 	{name: "qwen3-vl-thinking", renderer: "qwen3-vl-thinking", parser: "qwen3-vl-thinking", alwaysThinks: true, think: thinkTags, call: jsonCall},
 	{name: "lfm2", renderer: "lfm2", parser: "lfm2", call: lfmCall},
 	{name: "lfm2-thinking", renderer: "lfm2-thinking", parser: "lfm2-thinking", think: thinkTags, call: lfmCall},
@@ -51,7 +51,7 @@ var families = []family{
 	{name: "a Go template", template: openTemplate, think: [2]string{"<think>", "</think>"}, call: jsonCall},
 
 	{name: "glm-4.7", renderer: "glm-4.7", parser: "glm-4.7", closes: true, think: thinkTags, call: pairCall},
-	{name: "nemotron-3-nano", renderer: "nemotron-3-nano", parser: "nemotron-3-nano", closes: true, think: thinkTags, call: xmlCall},
+	{name: "nemotron-3-nano", renderer: "nemotron-3-nano", parser: "nemotron-3-nano", closes: true, think: thinkTags, call: xmlCall, holdsCalls: true},
 	{
 		name: "deepseek3.1", renderer: "deepseek3.1", parser: "deepseek3", closes: true, think: thinkTags,
 		call: [2]string{`<｜tool▁calls▁begin｜><｜tool▁call▁begin｜>run<｜tool▁sep｜>{"what":"`, `"}<｜tool▁call▁end｜><｜tool▁calls▁end｜>`},
@@ -87,7 +87,7 @@ func TestResponsesWithToolsSurviveOnAMachineThatSamplesDifferently(t *testing.T)
 	testenv.Tier(t, "e2e")
 	t.Parallel()
 	ollama := scriptedOllama(t, newest(t))
-	for _, f := range families[:2] {
+	for _, f := range families[:3] {
 		t.Run(f.name, func(t *testing.T) { survive(t, ollama, f) })
 	}
 }
@@ -174,7 +174,7 @@ func (f family) writes(a accident) bool {
 	switch {
 	case a.thinks && f.think[0] == "", !a.thinks && f.alwaysThinks:
 		return false
-	case a.tools && f.call[0] == "", a.calls > 1 && f.oneCall:
+	case a.tools && f.call[0] == "", a.calls > 1 && f.oneCall, a.seen == "c0" && f.holdsCalls:
 		return false
 	}
 	return true
