@@ -34,8 +34,8 @@ func TestOnlyAllowedVulnerabilitiesWithoutAFixPass(t *testing.T) {
 
 // The allowlist's reasons for Ollama's entries rest on this.
 func TestOllamasServerAndFileParsersAreNotLinked(t *testing.T) {
-	judged := strings.Fields("anthropic api auth envconfig format harmony internal/cloud internal/orderedmap logutil " +
-		"model/parsers openai thinking types/model version")
+	judged := strings.Fields("anthropic api auth envconfig format harmony internal/agentrequest internal/cloud internal/modelref " +
+		"internal/orderedmap internal/toolargs logutil model/parsers openai thinking types/errtypes types/model version")
 	linked, err := exec.Command("go", "list", "-C", "../..", "-deps", "./cmd/ollamamax").Output()
 	if err != nil {
 		t.Fatal(err)
