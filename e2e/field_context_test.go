@@ -20,7 +20,8 @@ func TestFieldAgentsConversationsAreReadWholeAfterOneLoad(t *testing.T) {
 	for _, agent := range []codingAgent{claudeCode, codex, opencode} {
 		t.Run(agent.name, func(t *testing.T) {
 			engine := startLoggingOllama(t)
-			createWith(t, engine.url, "toy", file, map[string]any{"num_predict": 8, "num_thread": 1})
+			// Codex takes a response that ends at a token limit for an error.
+			createWith(t, engine.url, "toy", file, map[string]any{"stop": []string{"."}, "num_thread": 1})
 			createFrom(t, engine.url, "m", "toy", map[string]any{"renderer": "qwen3-coder", "parser": "qwen3-coder"})
 			_, node := startReadyNode(t, "--engine-url", engine.url, "--config", configured(t, unfrozen))
 			turn, longest := agent.session(t, node, "m"), 4096

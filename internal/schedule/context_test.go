@@ -114,6 +114,12 @@ func TestALongPromptGoesWhereItMayFit(t *testing.T) {
 		tc.history(r)
 		expectChoice(t, scheduler(t, Default(), gpu("a", 8192), tc.other), r, tc.want, name)
 	}
+
+	old := gpu("a", 8192)
+	old.Engine.Version = "0.40.4"
+	r := promptOfTokens(20_000)
+	agent(r)
+	expectChoice(t, scheduler(t, Default(), old, cpu("b", 32768)), r, "b", "an old Ollama would truncate an agent's prompt")
 }
 
 func TestARefusedPromptStaysOnlyIfNoOtherNodeHoldsIt(t *testing.T) {

@@ -66,7 +66,7 @@ func (r *room) mayHold(tokens int, wasCrowded bool, reading cluster.VRAMReading)
 		r.rescued = rescued{}
 	}
 
-	hasFailedBefore := r.rescued.afterUnloading > 0 && tokens >= r.rescued.afterUnloading
+	hasFailedBefore := IsTooLong(tokens, r.rescued.afterUnloading)
 	if hasFailedBefore {
 		return freeIn(reading) > r.rescued.freeAfterwards+muchVRAM
 	}
@@ -239,7 +239,7 @@ func (v *visit) mayGetMore(idle []cluster.Loaded) (may bool) {
 func (v *visit) shrinkable(idle []cluster.Loaded) []cluster.Loaded {
 	var window int
 	v.updateRoom(func(r *room) { window = r.rescued.afterShrinking })
-	if window > 0 && v.Length.Least >= window {
+	if IsTooLong(v.Length.Least, window) {
 		return nil
 	}
 
