@@ -114,6 +114,7 @@ func (g *Gateway) describePrompt(x *exchange, d *draft) (err error) {
 	d.Translations = dialect.TranslationTargets(d.Path, d.has(dialect.RawPrompt))
 
 	d.Caller = g.caller(x.r)
+	d.HasLimits = len(cluster.CallerOf(x.r.Context()).Limits) > 0
 	d.Since = x.began
 	d.Deadline, _ = x.ctx.Deadline()
 	d.Prefix = g.prefix(&d.request)

@@ -49,7 +49,7 @@ func (b *bid) isOnlyChoice(round *round) bool {
 // joinsLoad reports whether a request that has no free slot should go to the engine anyway, so that
 // it keeps its place among the loads.
 func (s *Scheduler) joinsLoad(round *round, b *bid, r *cluster.Claim) bool {
-	if r.Priority == cluster.Low || !r.Waits() {
+	if r.Priority == cluster.Low || r.HasLimits || !r.Waits() {
 		return false
 	}
 

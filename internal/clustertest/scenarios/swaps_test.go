@@ -6,6 +6,7 @@ import (
 	"net/http/httptest"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -162,6 +163,27 @@ func TestARivalModelDoesNotPassTheRequestsThatCameBeforeIt(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestABurstDuringALoadDoesNotPassARateLimit(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		pc := c.Start(1, twoLargeModels)[0]
+		key := keyHeader(t, pc, `{"user":"ann","limits":["5 tokens/d"]}`)
+
+		var served atomic.Int64
+		var threads sync.WaitGroup
+		for range 20 {
+			threads.Go(func() {
+				if pc.Ask("POST", "/api/chat", jobChat("first", ""), key...).Status == 200 {
+					served.Add(1)
+				}
+			})
+		}
+		threads.Wait()
+		if got := served.Load(); got < 1 || got > 5 {
+			t.Errorf("got %d responses, want only those of four slots and one request beyond them", got)
+		}
+	})
 }
 
 func TestAnEndlessJobStarvesNoOtherModel(t *testing.T) {
