@@ -32,7 +32,7 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 	}
 
 	// If no engine of the cluster is free, the request may overflow to a fallback provider.
-	granted, err := g.leaseForHedge(first, *first.claim, excluded, yield)
+	granted, err := g.leaseForHedge(first, *first.claim, excluded, yield, g.unresponsive(silent))
 	if err != nil && first.lease.Overflow != nil {
 		provider := first.lease.Overflow.ToProvider(append(tried, silent.ID()))
 		granted = grant{Lease: provider, claim: first.claim, excluded: tried}
@@ -94,16 +94,19 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 		return nil
 	}
 
+	// If the first engine may be generating a tool call, the second must get through that call to win. Otherwise one new token is enough.
+	isUnresponsive := s.g.unresponsive(a.target)
+	mayWork := (s.mayBeSilent() || a.inToolCall) && !isUnresponsive
+	hasStalled := a.outcome.First > 0 && !mayWork && silent >= s.g.cfg().Stall.Ceiling
+
 	claim := s.takeoverClaim()
-	claim.AnyVariant = s.g.unresponsive(a.target) && s.mayChangeVariant()
-	granted, err := s.g.leaseForHedge(a, *claim, nil, yield)
+	claim.AnyVariant = isUnresponsive && s.mayChangeVariant()
+	granted, err := s.g.leaseForHedge(a, *claim, nil, yield, isUnresponsive || hasStalled)
 	if err != nil {
 		return nil
 	}
 
-	// If the first engine may be generating a tool call, the second must get through that call to win. Otherwise one new token is enough.
 	r := s.resumer()
-	mayWork := (s.mayBeSilent() || a.inToolCall) && !s.g.unresponsive(a.target)
 	mayEnd := silent >= s.longestSilence()
 	return func(ctx context.Context) (*continuation, *failure) {
 		stop := r.g.abortLostHedge(r.req, a.target, granted.Target, yield)
@@ -115,16 +118,17 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 	}
 }
 
-// leaseForHedge leases a slot of another engine than that of the silent attempt, without waiting.
-func (g *Gateway) leaseForHedge(a *attempt, c cluster.Claim, excluded []cluster.EngineID, yield func()) (grant, error) {
+// leaseForHedge leases a slot of another engine than that of the silent attempt, without waiting. isStuck says that the
+// attempt will hardly go on.
+func (g *Gateway) leaseForHedge(a *attempt, c cluster.Claim, excluded []cluster.EngineID, yield func(), isStuck bool) (grant, error) {
 	silent := a.target
 
 	// The silent engine does not count as down, so it is no reason to use a fallback provider.
 	c.FallbackPolicy = min(c.FallbackPolicy, cluster.FallBackIfAlone)
 	c.Pauser = nil
 
-	if g.unresponsive(silent) {
-		// The request may take the best other engine, even if that disturbs others.
+	if isStuck {
+		// The request passes the queue, and takes the best other engine even if that disturbs others.
 		c.Purpose = cluster.ForTakeover
 	} else {
 		// A hedge must disturb nobody. It needs a free slot where the model is loaded, and yields that slot when somebody needs it. If all

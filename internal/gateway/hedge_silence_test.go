@@ -218,7 +218,8 @@ func TestASilenceInTheMiddleEndsNoResponse(t *testing.T) {
 		{"without another node it is waited for", slowly{names: "a"}, slices.Concat(tokens, []timed{{hour, chatChunk}, {0, chatStop}}), nil, "a", 11, cluster.Answered},
 		{"another one goes on that is idle", slowly{}, slices.Concat(tokens, []timed{{hour, ""}}), rest, "ab", 11, cluster.Overloaded},
 		{"the first goes on while the other is slower", slowly{}, slices.Concat(tokens, []timed{{4 * time.Second, chatChunk}, {0, chatStop}}), []timed{{hour, chatChunk}}, "ab", 11, cluster.Answered},
-		{"a busy node is left alone", slowly{busy: "b"}, slices.Concat(tokens, []timed{{hour, chatChunk}, {0, chatStop}}), rest, "a", 11, cluster.Answered},
+		{"a busy node is left alone at first", slowly{busy: "b"}, slices.Concat(tokens, []timed{{9 * time.Second, chatChunk}, {0, chatStop}}), rest, "a", 11, cluster.Answered},
+		{"a busy node goes on after ten seconds", slowly{busy: "b"}, slices.Concat(tokens, []timed{{11 * time.Second, ""}}), rest, "ab", 11, cluster.Overloaded},
 		{"a busy node goes on if the engine answers nothing", slowly{busy: "b", mute: "a"}, slices.Concat(tokens, []timed{{hour, ""}}), rest, "ab", 11, cluster.Overloaded},
 		{"pings do not save it", slowly{}, slices.Concat(tokens, times(1000, timed{30 * time.Millisecond, chatPing})), rest, "ab", 11, cluster.Overloaded},
 	} {

@@ -56,6 +56,27 @@ func TestRequestsLeaveAFrozenEngineTogether(t *testing.T) {
 	}
 }
 
+func TestAStalledResponsePassesTheQueue(t *testing.T) {
+	for _, priority := range []string{"normal", "low"} {
+		t.Run(priority, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				nodes := c.Start(2, slots(1), tokenGap(20*time.Millisecond), weighted(map[string]float64{"b": 1e9}))
+				c.Load("m", nodes...)
+				chat := send(t, nodes[0], "chat", "/api/generate", `{"model":"m","prompt":"x","options":{"num_predict":100}}`)
+				defer chat.leave()
+				time.Sleep(time.Second / 4)
+				defer runEndlessJob(t, nodes[0], jobChat("m", ""), "X-Priority", priority)()
+
+				nodes[1].Engine.SetFault(enginetest.Fault{Kind: enginetest.FaultFreeze})
+				defer time.AfterFunc(15*time.Second, chat.leave).Stop()
+				if got := chat.wait(); !lastRecord(got, "done").Bool() {
+					t.Errorf("got %v, want the whole response within 15 s", got)
+				}
+			})
+		})
+	}
+}
+
 func TestALongPrefillIsNotMistakenForAFreeze(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		entry, slow := startWithAFavourite(c, queuesInside, func(s *clustertest.Setup) { s.Engine.Prefill = 50 })
