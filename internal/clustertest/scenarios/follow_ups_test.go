@@ -26,7 +26,8 @@ type codingSession struct {
 	fields   string // more of them for each body
 	messages []map[string]any
 
-	histories atomic.Int64     // the raw requests that the engine has got
+	histories atomic.Int64     // the series of raw requests that the engine has got
+	isInSteps atomic.Bool      // the last prompt was one of these
 	instead   http.HandlerFunc // handles these, unless it is nil
 
 	afterRendering atomic.Pointer[func()]
@@ -54,12 +55,14 @@ func (s *codingSession) setUp(setup *clustertest.Setup) {
 		return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			body, _ := io.ReadAll(r.Body)
 			r.Body = io.NopCloser(bytes.NewReader(body))
-			if gjson.GetBytes(body, "raw").Bool() {
+			isRaw := gjson.GetBytes(body, "raw").Bool()
+			isPrompt := isRaw || gjson.GetBytes(body, "messages").Exists()
+			if isPrompt && !s.isInSteps.Swap(isRaw) && isRaw {
 				s.histories.Add(1)
-				if s.instead != nil {
-					s.instead(w, r)
-					return
-				}
+			}
+			if isRaw && s.instead != nil {
+				s.instead(w, r)
+				return
 			}
 			engine.ServeHTTP(w, r)
 			if after := s.afterRendering.Load(); after != nil && gjson.GetBytes(body, "_debug_render_only").Bool() {
@@ -253,7 +256,10 @@ func TestAPauseIsNotUsedForAMinuteAfterDirectUse(t *testing.T) {
 func TestTheWorkInAPauseStopsAtOnce(t *testing.T) {
 	t.Parallel()
 	for name, event := range map[string]func(*codingSession){
-		"the follow-up": func(s *codingSession) { s.followUp() },
+		"a new session": func(s *codingSession) {
+			s.messages = nil
+			s.followUp()
+		},
 		"another model": func(s *codingSession) { s.node.Generate("other", "Hello") },
 		"a short text":  func(s *codingSession) { s.node.Generate("m", "Hello") },
 		"a reservation": func(s *codingSession) { s.node.Ask("POST", "/api/v1/nodes/a/reserve", `{"for":"3h"}`) },
@@ -283,6 +289,37 @@ func TestTheWorkInAPauseStopsAtOnce(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestAnEarlyFollowUpCancelsNoStepAndUsesItsWork(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		s := newCodingSession(t, c)
+		s.twoTasks()
+		s.instead = func(w http.ResponseWriter, r *http.Request) {
+			s.node.Engine.ServeHTTP(w, r)
+			if r.Context().Err() != nil {
+				t.Error("a step was cancelled, want the follow-up to wait for it")
+			}
+		}
+		time.Sleep(5 * time.Second)
+		if got := s.followUp(); got < taskTokens/10 || got > taskTokens*8/10 {
+			t.Errorf("the follow-up processed %d tokens, want only the rest of the task's %d", got, taskTokens)
+		}
+	})
+}
+
+func TestADirectRequestWaitsForOneStepOfTheHistory(t *testing.T) {
+	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+		s := newCodingSession(t, c)
+		s.twoTasks()
+		time.Sleep(3 * time.Second)
+
+		began := time.Now()
+		askDirectly(t, s.node, "/api/generate", `{"model":"m","prompt":"Hello"}`)
+		if took := time.Since(began); took > 6*time.Second {
+			t.Errorf("the direct request took %v, want less than the history's ten seconds", took)
+		}
+	})
 }
 
 func TestAFailedHistoryIsNotRepeatedAndHarmsNoFollowUp(t *testing.T) {

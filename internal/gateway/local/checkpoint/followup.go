@@ -28,6 +28,11 @@ func (t *Tracker) ExpectsFollowUp(s *Sent) bool {
 	return s.taskBytes >= LeastBytes && slices.ContainsFunc(t.prompts, showsHabit)
 }
 
+// IsContinuedBy reports whether a prompt belongs to the same conversation, and has all that this one had.
+func (s *Sent) IsContinuedBy(p *Prompt) bool {
+	return s.owner == p.Owner && sharedBlocks(s.hashes, p.hashes) == len(s.hashes)
+}
+
 // ChangedBytes returns how much of a rendered history lies behind its first difference from the last rendered prompt. It returns 0 if
 // that is too little to be worth a request.
 func ChangedBytes(lastPrompt, history string) int {
