@@ -34,7 +34,7 @@ var remedies = map[cluster.FaultClass][]cluster.RemedyKind{
 	cluster.EngineFrozen: {cluster.RestartEngine},
 	cluster.OffGPU:       {cluster.ReloadModel, cluster.RestartEngine},
 	cluster.GPULost:      {cluster.RestartEngine},
-	cluster.ModelFails:   {cluster.CheckModel, cluster.FreeMemory, cluster.RestartEngine}, // the check runs in the background
+	cluster.ModelFails:   {cluster.ReloadModel, cluster.CheckModel, cluster.FreeMemory, cluster.RestartEngine},
 	cluster.OutOfMemory:  {cluster.FreeMemory},
 	cluster.Overheating:  {cluster.Rest},
 	cluster.Failing:      {cluster.Rest},
@@ -181,10 +181,12 @@ func choose(
 	for _, kind := range remediesInOrder(i.Class, learned()) {
 		isExhausted := tried[kind] >= maxTries || (kind == cluster.CheckModel && tried[kind] > 0)
 		restartsForeignEngine := kind == cluster.RestartEngine && !n.Engine.Ours
-		if isExhausted || restartsForeignEngine || endangersGPU(&n.Machine, i.Class, kind) {
+		hasNothingToReload := kind == cluster.ReloadModel && i.Class == cluster.ModelFails && !failsWhileLoaded(i, n)
+		if isExhausted || restartsForeignEngine || hasNothingToReload || endangersGPU(&n.Machine, i.Class, kind) {
 			continue
 		}
-		if kind != cluster.CheckModel && i.Class == cluster.ModelFails && cannotLoad(i, n) {
+		freesMemory := kind == cluster.FreeMemory || kind == cluster.RestartEngine
+		if freesMemory && i.Class == cluster.ModelFails && cannotLoad(i, n) {
 			return ""
 		}
 
@@ -232,6 +234,13 @@ func endangersGPU(m *cluster.Machine, class cluster.FaultClass, kind cluster.Rem
 	return slices.ContainsFunc(m.Accelerators, func(a cluster.Accelerator) bool {
 		return a.Use != cluster.Unused && (a.Cause == cluster.CauseDriverUpdated || a.Cause == cluster.CauseDriverHangs)
 	})
+}
+
+// failsWhileLoaded reports whether a failing model is loaded in an engine that can reload it. After a GPU error, a runner may pass
+// its health checks and fail every prompt.
+func failsWhileLoaded(i *cluster.Incident, n *cluster.Node) bool {
+	isFailing := func(l cluster.Loaded) bool { return slices.Contains(i.Models, cluster.CanonicalModel(l.Name)) }
+	return n.Engine.Can().Stores && slices.ContainsFunc(n.Loaded, isFailing)
 }
 
 // cannotLoad reports whether the node has too little memory for a failing model, or no longer has the model or its symptom. Freeing

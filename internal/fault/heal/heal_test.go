@@ -81,6 +81,11 @@ func TestRemediesGoFromGentleToHarshAndThenItIsAUsersTurn(t *testing.T) {
 			"a model that is too large, beside one that somebody uses", cluster.ModelFails, func(n *cluster.Node) { n.Loaded = []cluster.Loaded{{Name: "other"}} },
 			[]cluster.RemedyKind{cluster.CheckModel},
 		},
+		{
+			"a loaded model that fails every prompt, beside one that works", cluster.ModelFails,
+			func(n *cluster.Node) { n.Loaded = []cluster.Loaded{{Name: "m"}, {Name: "other"}} },
+			[]cluster.RemedyKind{cluster.ReloadModel, cluster.ReloadModel, cluster.CheckModel},
+		},
 		{"a model that somebody has deleted since", cluster.ModelFails, func(n *cluster.Node) { n.Models = nil }, []cluster.RemedyKind{cluster.CheckModel}},
 		{"a model fell off its graphics card, and others did not", cluster.OffGPU, func(n *cluster.Node) {
 			n.Loaded, n.Symptoms = []cluster.Loaded{{Name: "m"}, {Name: "other"}}, []cluster.Symptom{{Class: cluster.OffGPU, Model: "m:latest"}}
