@@ -10,6 +10,7 @@ import (
 	"os"
 	"os/signal"
 	"runtime"
+	"runtime/debug"
 	"syscall"
 
 	"github.com/libp2p/go-libp2p/gologshim"
@@ -21,6 +22,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/input"
 	"github.com/ollamamax/ollamamax/internal/lib/telemetry"
 	"github.com/ollamamax/ollamamax/internal/logfile"
+	"github.com/ollamamax/ollamamax/internal/machine"
 	"github.com/ollamamax/ollamamax/internal/netx"
 	"github.com/ollamamax/ollamamax/internal/netx/hostaddr"
 	"github.com/ollamamax/ollamamax/internal/node"
@@ -130,6 +132,7 @@ func (r *nodeRunner) serve(ctx context.Context) (err error) {
 	}
 
 	useHalfTheCores()
+	limitMemory(ctx)
 	ballast := heapBallast()
 	defer runtime.KeepAlive(ballast)
 
@@ -336,6 +339,13 @@ func reloadOnHangUp(n *node.Node, log *slog.Logger) (stop func()) {
 func useHalfTheCores() {
 	if os.Getenv("GOMAXPROCS") == "" {
 		runtime.GOMAXPROCS(max(1, runtime.GOMAXPROCS(0)/2))
+	}
+}
+
+// limitMemory makes the garbage collector run before the machine or the container is out of RAM, unless GOMEMLIMIT is set.
+func limitMemory(ctx context.Context) {
+	if ram := machine.ThisSystem().OwnMemory(ctx); ram > 0 && os.Getenv("GOMEMLIMIT") == "" {
+		debug.SetMemoryLimit(ram / 4 * 3)
 	}
 }
 

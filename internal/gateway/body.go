@@ -30,8 +30,8 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 	reader.caller = g.caller(r)
 	defer x.progress.reading.Store(nil)
 
-	// The client may claim any length, so the full buffer is allocated only when a quarter of it has arrived.
-	body, err := readAll(io.LimitReader(reader, limit+1), r.ContentLength, r.ContentLength/4)
+	// The reader reserves the whole body when its free part has arrived, and so before the full buffer is allocated.
+	body, err := readAll(io.LimitReader(reader, limit+1), r.ContentLength, freeBody)
 	if reader.received > limit {
 		return nil, tooLarge(limit, remedy)
 	}
@@ -162,8 +162,8 @@ func (i *deadlineReader) Read(p []byte) (int, error) {
 	n, err := i.x.r.Body.Read(p)
 	i.received += int64(n)
 	i.waited += time.Since(now)
-	if i.bodies != nil {
-		if full := i.bodies.reserve(i.x, i.received, i.caller); full != nil {
+	if i.bodies != nil && i.received >= freeBody {
+		if full := i.reserve(); full != nil {
 			return n, i.giveUp(full)
 		}
 	}
@@ -173,6 +173,25 @@ func (i *deadlineReader) Read(p []byte) (int, error) {
 		_ = i.control.SetReadDeadline(time.Time{})
 	}
 	return n, err
+}
+
+// reserve counts the body's stated length in the budget, or else what has arrived.
+func (i *deadlineReader) reserve() error {
+	x := i.x
+	size := x.r.ContentLength
+
+	// Another node's request is refused instead, because two nodes could wait for each other's memory.
+	mayWait := size > freeBody && x.reserved == 0 && !x.isFromPeer
+	if !mayWait {
+		return i.bodies.reserve(x, max(size, i.received), i.caller)
+	}
+
+	// The wait is not the client's fault, and with HTTP/2 a deadline ends the body even between two reads.
+	_ = i.control.SetReadDeadline(time.Time{})
+	err := i.bodies.awaitRoom(x, size, i.caller)
+	deadline, _ := x.ctx.Deadline()
+	i.extendDeadline(time.Now(), deadline)
+	return err
 }
 
 // giveUp returns err. It also ends the server's wait for the rest of the body.

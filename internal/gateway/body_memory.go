@@ -4,6 +4,8 @@ import (
 	"net/http"
 	"sync/atomic"
 	"time"
+
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // bodyBudget bounds the memory of all requests' bodies together. The first 64 KiB of each are not counted, so that large bodies cannot
@@ -13,6 +15,7 @@ type bodyBudget struct {
 	held     atomic.Int64
 	shed     func(caller string, held int64) bool // refuses a waiting request that holds memory
 	lastShed atomic.Int64                         // when shed last refused one, in Unix nanoseconds
+	turn     chan struct{}                        // a lock, held by the first of the uploads that wait for memory
 }
 
 const (
@@ -23,6 +26,8 @@ const (
 	requestMemory = 64 << 10
 	// shedInterval is the time that a refused request gets to free its memory, before another one is refused.
 	shedInterval = 10 * time.Millisecond
+	// checkBudgetEvery is how often the first waiting upload looks for free memory.
+	checkBudgetEvery = 50 * time.Millisecond
 )
 
 // memoryPerBodyByte is the most memory that a request takes for each byte of its body.
@@ -55,9 +60,33 @@ var errNoMemory = &refusal{
 	message:   "this node has no memory left for request bodies: try again later, or give it more RAM and raise gateway.body_budget_bytes",
 }
 
-// reserve counts the bytes that have arrived of an exchange's body, until release.
-func (b *bodyBudget) reserve(x *exchange, received int64, caller string) error {
-	more := received - freeBody - x.reserved
+// awaitRoom reserves a client's whole body, and waits its turn if the budget is used up. The request must not hold
+// any of the budget yet, or it could wait for others that wait for it.
+func (b *bodyBudget) awaitRoom(x *exchange, size int64, caller string) error {
+	// A long chat does not wait behind somebody's photos.
+	const smallShare = 64
+	if size <= b.max/smallShare && b.reserve(x, size, caller) == nil {
+		return nil
+	}
+
+	select {
+	case b.turn <- struct{}{}:
+		defer func() { <-b.turn }()
+	case <-x.ctx.Done():
+		return contextError(x.ctx)
+	}
+
+	for b.reserve(x, size, caller) != nil {
+		if !periodic.Sleep(x.ctx, checkBudgetEvery) {
+			return contextError(x.ctx)
+		}
+	}
+	return nil
+}
+
+// reserve raises the memory that is counted for an exchange's body to size, until release.
+func (b *bodyBudget) reserve(x *exchange, size int64, caller string) error {
+	more := size - freeBody - x.reserved
 	if more <= 0 {
 		return nil
 	}

@@ -37,8 +37,26 @@ func TestAllBodiesTogetherAreBounded(t *testing.T) {
 			}
 		})
 		synctest.Wait()
-		if w := ask(800 << 10); w.Code != 503 || w.Header().Get("Retry-After") == "" {
-			t.Errorf("one too many: %d %s", w.Code, w.Body)
+		chunked := httptest.NewRequest("POST", "/api/embed", strings.NewReader(strings.Repeat("x", 800<<10)))
+		chunked.ContentLength = -1
+		w := httptest.NewRecorder()
+		if mux.ServeHTTP(w, chunked); w.Code != 503 || w.Header().Get("Retry-After") == "" {
+			t.Errorf("one too many, without a length: %d %s", w.Code, w.Body)
+		}
+
+		held := g.bodies.held.Load()
+		for range 8 {
+			first.Go(func() {
+				if w := ask(800 << 10); w.Code != 200 {
+					t.Errorf("one that has to wait: %d %s", w.Code, w.Body)
+				}
+			})
+		}
+		if w := do(mux, "POST", "/api/embed", strings.Repeat("x", 800<<10), "X-Deadline", "5s"); w.Code != 504 {
+			t.Errorf("one whose deadline passes meanwhile: %d %s", w.Code, w.Body)
+		}
+		if now := g.bodies.held.Load(); now != held {
+			t.Errorf("got %d bytes counted while uploads wait, want the %d of the first", now, held)
 		}
 		close(responses)
 		if w := ask(1 << 10); w.Code != 200 {
@@ -102,7 +120,7 @@ func TestWhoWaitsWithMostMemoryMakesRoom(t *testing.T) {
 			t.Errorf("%d %s, %d wait still", w.Code, w.Body, waiting)
 		}
 		time.Sleep(time.Second)
-		if w := do(mux, "POST", "/api/embed", body); w.Code != 503 {
+		if w := do(mux, "POST", "/api/embed", body, "X-Deadline", "5s"); w.Code != 504 {
 			t.Errorf("nobody waits: %d %s", w.Code, w.Body)
 		}
 	})

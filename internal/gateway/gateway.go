@@ -74,8 +74,9 @@ type Config struct {
 	// MaxBodyBytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 1 GiB.
 	MaxBodyBytes int64 `yaml:"max_body_bytes" reload:"live"`
 	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
-	// fifth of the machine's or the container's RAM. Queued requests may use as much again, and at least 256 MiB, for that part, their
-	// headers and their connections. Above either limit, requests are rejected with 503. Default 1 GiB.
+	// fifth of the machine's or the container's RAM. An upload that states its length waits until there is room. Queued requests may use as
+	// much again, and at least 256 MiB, for that part, their headers and their connections. Other requests above either limit are
+	// rejected with 503. Default 1 GiB.
 	BodyBudgetBytes int64 `yaml:"body_budget_bytes"`
 	// Timeouts protect against clients that are slow or gone.
 	Timeouts Timeouts `yaml:"timeouts"`
@@ -256,7 +257,7 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 		deps:      deps,
 		metrics:   newMetrics(deps.Registry),
 		budget:    newBudget(cfg.Retry),
-		bodies:    bodyBudget{max: budgetWithin(cfg.BodyBudgetBytes, deps.RAM), shed: deps.Shed},
+		bodies:    bodyBudget{max: budgetWithin(cfg.BodyBudgetBytes, deps.RAM), shed: deps.Shed, turn: make(chan struct{}, 1)},
 		requests:  &requests{},
 		drains:    newDrains(),
 		seed:      maphash.MakeSeed(),
