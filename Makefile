@@ -50,7 +50,7 @@ PARTS := OLLAMAMAX_ENGINE=$(CURDIR)/.cache/engine OLLAMAMAX_CLIENTS=$(CURDIR)/.c
   OLLAMAMAX_BROWSER=$(CURDIR)/.cache/chromium/chromium
 
 .PHONY: demo help build lint clean
-.PHONY: figures race-commands storm home days real-days parity newest-ollama conformance sequences workloads chaos fuzz field windows bench idle
+.PHONY: figures race-commands storm home days real-days parity newest-ollama conformance sequences workloads chaos fuzz field windows bench bench-here idle
 .PHONY: parts releases chromium trained engine debian clients formatted lint-workflows govulncheck lint-systems
 
 include tools/tiers.mk
@@ -143,6 +143,11 @@ windows:                      ## the Windows build under Wine, beside a real Oll
 bench: engine                 ## beside Ollama alone, ollama-herd, nginx, HAProxy and Caddy: bench/README.md (BENCH='-only Throughput': one section)
 	tools/bench.sh
 	.cache/bench/bin/runner $(BENCH)
+
+# URL=http://127.0.0.1:11433 names an Ollama at another address.
+bench-here: build             ## times your own Ollama with MODEL=NAME, alone and through a temporary node, in under five minutes
+	$(PLAIN) $(GO) build -C bench -o ../.cache/bin/bench-here ./here
+	@.cache/bin/bench-here -model '$(MODEL)' $(if $(URL),-url '$(URL)')
 
 idle: engine                  ## what three idle nodes cost; needs root
 	OLLAMAMAX_FIGURES=1 $(PARTS) $(PLAIN) $(TEST) -count=1 -v -run FiguresOfIdleNodes ./e2e
