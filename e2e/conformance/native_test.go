@@ -63,6 +63,7 @@ func (o *ollama) checkConversion(model, file string) {
 		o.t.Fatal(err)
 	}
 	delete(fields, "shift")
+	fields["stream"] = json.RawMessage("false")
 
 	usage := o.succeed(route, json.RawMessage(body)).get("usage")
 	want := usage.Get("input_tokens").Int() + usage.Get("cache_read_input_tokens").Int()
