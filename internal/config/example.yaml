@@ -235,8 +235,9 @@ gateway:
   max_body_bytes: 1073741824
 
   # body_budget_bytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
-  # fifth of the machine's or the container's RAM. Queued requests may use as much again, and at least 256 MiB, for that part, their
-  # headers and their connections. Above either limit, requests are rejected with 503. Default 1 GiB.
+  # fifth of the machine's or the container's RAM. An upload that states its length waits until there is room. Queued requests may use as
+  # much again, and at least 256 MiB, for that part, their headers and their connections. Other requests above either limit are
+  # rejected with 503. Default 1 GiB.
   body_budget_bytes: 1073741824
 
   # timeouts protect against clients that are slow or gone.

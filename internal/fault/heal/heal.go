@@ -182,7 +182,8 @@ func choose(
 		isExhausted := tried[kind] >= maxTries || (kind == cluster.CheckModel && tried[kind] > 0)
 		restartsForeignEngine := kind == cluster.RestartEngine && !n.Engine.Ours
 		hasNothingToReload := kind == cluster.ReloadModel && i.Class == cluster.ModelFails && !failsWhileLoaded(i, n)
-		if isExhausted || restartsForeignEngine || hasNothingToReload || endangersGPU(&n.Machine, i.Class, kind) {
+		cannotApply := restartsForeignEngine || hasNothingToReload
+		if isExhausted || cannotApply || endangersGPU(&n.Machine, i.Class, kind) {
 			continue
 		}
 		freesMemory := kind == cluster.FreeMemory || kind == cluster.RestartEngine
