@@ -118,7 +118,7 @@ func (m *machine) open(t *testing.T, beside *memoryListener) {
 	}
 	m.engines = local.New(local.Deps{
 		Log: log, View: m.view.Load, Engines: m.engine, Own: m.engine, Refresh: m.refresh, Busy: m.engine.Busy, Changed: m.notifyChange,
-		MayBeLoading:    func(context.Context) bool { return true },
+		MayBeLoading: func(context.Context) bool { return true },
 	})
 	m.gateway, err = gateway.New(cfg.Gateway.Config, gateway.Deps{
 		Log: log, Registry: prometheus.NewRegistry(), View: m.view.Load, Engines: m.engines, Peers: m.peers,
