@@ -95,8 +95,9 @@ real-days: engine             ## compares the fake's loads with a real Ollama's,
 # each step and the logs, GPU=1 draws simulated GPUs for the requests, and OLLAMAMAX_BINARY tests another build.
 # The seeds of the commands mostly wait, so more of them run at once.
 # A seed with a GPU needs a core of its own: llama.cpp really loads its models, and a starved load looks like a hang.
-PARITY_ = -parallel $(if $(GPU),$(shell nproc),8)
-PARITY_requests = $(PARITY_) -run NeverWorse
+PARITY_AT_ONCE = -parallel $(if $(GPU),$(shell nproc),8)
+PARITY_ = $(PARITY_AT_ONCE) -run 'NeverWorse|Commands'
+PARITY_requests = $(PARITY_AT_ONCE) -run NeverWorse
 PARITY_commands = -parallel 12 -run Commands
 parity: engine                ## SEEDS=100 random days of requests and of commands, through nodes and against a real Ollama alone
 	$(PARTS) $(PLAIN) $(TEST) -count=1 -timeout 0 $(or $(PARITY_$(ONLY)),$(error ONLY must be requests or commands)) \
