@@ -18,6 +18,9 @@ type Lease struct {
 	MayBeRefused bool
 	// WaitsInEngine asks the node to let the request wait inside the engine instead, for session affinity or for its model's turn.
 	WaitsInEngine bool
+	// OnRecall registers a function that brings the request back into the queue, and returns at once. It is called if the request waits
+	// inside its engine while a response that has begun needs the next slot. OnRecall is nil if that cannot happen.
+	OnRecall func(recall func())
 	// Detour is set if the scheduler has its own reason to send the request there, such as measuring the engine's speed.
 	Detour Detour
 	// Overflow is nil unless the request may have to wait inside the engine, and may go to a fallback provider instead.

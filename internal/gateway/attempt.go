@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"go.opentelemetry.io/otel/trace"
@@ -24,13 +25,17 @@ type attempt struct {
 	outcome  cluster.Outcome
 	tracker  cluster.SlotTracker     // that of the lease, but never nil
 	done     func(cluster.Outcome)   // ends the lease; nil afterwards
+	ctx      context.Context         // of the exchange with the node
 	cancel   context.CancelCauseFunc // ends the exchange with the node, so that its engine stops; nil after close
 	endUse   func()                  // see portUses.begin; nil unless the request runs a model for Ollama's port
 	admitted bool                    // its node has given it a slot
 	sent     time.Time
 	span     trace.Span // nil without traces
 	watch    watch      // measures the engine's silence, and asks a second engine if that lasts too long
-	pauser   *pauser    // nil unless its stream may be paused
+	runner   runnerWatch
+	pauser   *pauser // nil unless its stream may be paused
+
+	uploading atomic.Int64 // the nanoseconds in which a large body was being sent
 
 	// These are measured from sent. Unlike the outcome, they are not reset when a background job is paused.
 	firstToken, lastToken time.Duration
@@ -66,6 +71,7 @@ func (g *Gateway) start(ctx context.Context, x *exchange, req *request, granted 
 		target:   granted.Target,
 		tracker:  granted.tracker(),
 		done:     granted.Done,
+		ctx:      ctx,
 		cancel:   cancel,
 		sent:     time.Now(),
 	}
@@ -158,6 +164,7 @@ func (g *Gateway) sendAttempt(ctx context.Context, req *request, a *attempt) (*h
 		c.HTTP.Header.Set(stepHeader, stepResume)
 	}
 
+	a.followUpload(c.HTTP)
 	endVRAMWait := a.x.followVRAMWait(&c)
 	resp, report, err := g.send(a.target, c)
 	endVRAMWait()

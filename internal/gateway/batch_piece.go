@@ -58,7 +58,7 @@ func (b *batch) start(granted grant, texts span, twin *piece) {
 	}
 
 	b.running = append(b.running, p)
-	b.x.attempts++
+	b.x.attempts.Add(1)
 	b.x.progress.setTarget(lease.Target)
 	b.x.progress.why.Store(&lease.Why)
 

@@ -39,7 +39,7 @@ type exchange struct {
 	model        string
 	body         []byte // of the request, without compression
 	failure      string // the error that the client got
-	attempts     int
+	attempts     atomic.Int32
 	aborted      bool      // the response broke off after its first byte
 	clientLeft   bool      // before the end of the response
 	isFromPeer   bool      // the client is another node's gateway
@@ -159,7 +159,7 @@ func (g *Gateway) finish(x *exchange) {
 
 	g.deps.Log.Log(x.ctx, level, "request", "id", x.id, "method", x.r.Method, "route", x.route.path,
 		"model", excerpt(x.model), "caller", sender(x.r), "node", x.node,
-		"status", x.status, "bytes", x.bytes, "attempts", x.attempts,
+		"status", x.status, "bytes", x.bytes, "attempts", x.attempts.Load(),
 		"resumes", x.progress.resumes.Load(), "waited", time.Duration(x.progress.waited.Load()),
 		"first", time.Duration(x.progress.first.Load()), "took", took, "cut", x.aborted)
 }

@@ -142,8 +142,8 @@ type Scheduler interface {
 	// Acquire leases a slot of the best engine that is not in tried, and waits for one if necessary. Its error is
 	// cluster.ErrNobody, a *cluster.NoRoomError or the context's.
 	Acquire(ctx context.Context, c *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error)
-	// Try leases a slot without waiting. It returns nil if no node is left, or if none has a free slot and the claim is
-	// not for a takeover.
+	// Try leases a slot without waiting. It returns nil if no node is left, or if none has a free slot and the claim does
+	// not leave a drained node.
 	Try(c *cluster.Claim, tried []cluster.EngineID) *cluster.Lease
 	// Admit leases a slot of an own engine for another gateway's request, nil if none is free. With try, the request is a trial of
 	// whether the engine can run one more at once.
@@ -175,6 +175,9 @@ type Deps struct {
 	Peers http.RoundTripper
 	// WasPunched reports whether the last path to a node was punched through a NAT. It may be nil.
 	WasPunched func(cluster.NodeID) bool
+	// WatchRunner calls worked whenever the process that runs a model in an own engine has made progress. It returns when ctx ends, or if
+	// it cannot tell. It may be nil.
+	WatchRunner func(ctx context.Context, engine, model string, worked func()) error
 	// Refresh reads the lists of an engine again. It returns when the View shows them.
 	Refresh func(context.Context, cluster.Target)
 	// KeepViewFresh keeps the View fresh until release is called. After an idle period, it is outdated until ready is closed.

@@ -1,8 +1,8 @@
 package gateway
 
 import (
-	"cmp"
 	"context"
+	"errors"
 	"slices"
 	"time"
 
@@ -12,8 +12,9 @@ import (
 )
 
 // hedge is a second request for a response, sent to another engine while the first one is silent. It returns when the other
-// engine has sent something new. It runs beside the job, which learns only of a hedge that has won.
-type hedge func(ctx context.Context) (*continuation, *failure)
+// engine has sent something new. It runs beside the job, which learns only of a hedge that has won. It waits for a slot
+// only until queued ends.
+type hedge func(ctx, queued context.Context) (*continuation, *failure)
 
 // mayHedge reports whether two engines may serve the request at the same time.
 func (req *request) mayHedge() bool {
@@ -31,18 +32,33 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 		excluded = first.excluded
 	}
 
-	// If no engine of the cluster is free, the request may overflow to a fallback provider.
-	granted, err := g.leaseForHedge(first, *first.claim, excluded, yield, g.unresponsive(silent))
-	if err != nil && first.lease.Overflow != nil {
+	// If no engine of the cluster can take it, the request may overflow to a fallback provider.
+	overflow := func() (grant, bool) {
+		if first.lease.Overflow == nil {
+			return grant{}, false
+		}
 		provider := first.lease.Overflow.ToProvider(append(tried, silent.ID()))
-		granted = grant{Lease: provider, claim: first.claim, excluded: tried}
+		return grant{Lease: provider, claim: first.claim, excluded: tried}, provider != nil
 	}
-	if granted.Lease == nil {
-		return nil
+	lease := g.leaseForHedge(first, *first.claim, excluded, yield, g.suspectRequest(first))
+	if lease == nil {
+		provider, overflows := overflow()
+		if !overflows {
+			return nil
+		}
+		lease = alreadyLeased(provider)
 	}
 
-	first.x.attempts++
-	return func(ctx context.Context) (*continuation, *failure) {
+	return func(ctx, queued context.Context) (*continuation, *failure) {
+		granted, err := lease(queued)
+		if errors.Is(err, cluster.ErrNobody) {
+			granted, _ = overflow()
+		}
+		if granted.Lease == nil {
+			return nil, noLease(err)
+		}
+
+		first.x.attempts.Add(1)
 		stop := g.abortLostHedge(req, silent, granted.Target, yield)
 		defer stop()
 		a, failed := g.start(ctx, first.x, req, granted, noHedge)
@@ -89,26 +105,29 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 	switch failover.Decide(s.state(), failover.Silent).Action {
 	case failover.Close:
 		// No second engine is needed, because the model has already ended its turn.
-		return func(context.Context) (*continuation, *failure) { return onlyEnd(), nil }
+		return func(_, _ context.Context) (*continuation, *failure) { return onlyEnd(), nil }
 	case failover.Relay:
 		return nil
 	}
 
 	// If the first engine may be generating a tool call, the second must get through that call to win. Otherwise one new token is enough.
-	isUnresponsive := s.g.unresponsive(a.target)
-	mayWork := (s.mayBeSilent() || a.inToolCall) && !isUnresponsive
-	hasStalled := a.outcome.First > 0 && !mayWork && silent >= s.g.cfg().Stall.Ceiling
+	mayWork := s.mayWorkSilently()
 
 	claim := s.takeoverClaim()
-	claim.AnyVariant = isUnresponsive && s.mayChangeVariant()
-	granted, err := s.g.leaseForHedge(a, *claim, nil, yield, isUnresponsive || hasStalled)
-	if err != nil {
+	claim.AnyVariant = s.g.unresponsive(a.target) && s.mayChangeVariant()
+	lease := s.g.leaseForHedge(a, *claim, nil, yield, s.suspect(silent))
+	if lease == nil {
 		return nil
 	}
 
 	r := s.resumer()
 	mayEnd := silent >= s.longestSilence()
-	return func(ctx context.Context) (*continuation, *failure) {
+	return func(ctx, queued context.Context) (*continuation, *failure) {
+		granted, err := lease(queued)
+		if err != nil {
+			return nil, noLease(err)
+		}
+
 		stop := r.g.abortLostHedge(r.req, a.target, granted.Target, yield)
 		defer stop()
 		if mayWork {
@@ -116,48 +135,6 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 		}
 		return r.takeOver(ctx, granted)
 	}
-}
-
-// leaseForHedge leases a slot of another engine than that of the silent attempt, without waiting. isStuck says that the
-// attempt will hardly go on.
-func (g *Gateway) leaseForHedge(a *attempt, c cluster.Claim, excluded []cluster.EngineID, yield func(), isStuck bool) (grant, error) {
-	silent := a.target
-
-	// The silent engine does not count as down, so it is no reason to use a fallback provider.
-	c.FallbackPolicy = min(c.FallbackPolicy, cluster.FallBackIfAlone)
-	c.Pauser = nil
-
-	if isStuck {
-		// The request passes the queue, and takes the best other engine even if that disturbs others.
-		c.Purpose = cluster.ForTakeover
-	} else {
-		// A hedge must disturb nobody. It needs a free slot where the model is loaded, and yields that slot when somebody needs it. If all
-		// streams of the silent engine are stuck, an idle node with room for the model will do too.
-		c.Purpose = cluster.ForHedge
-		c.Yield = yield
-		c.Idle = g.streamsStuck(silent)
-
-		// A request that waits for other responses moves as it would in the scheduler's queue, which expects a wait to last as long again.
-		if !c.Idle && a.tracker.IsQueued() {
-			c.Idle = true
-			c.IdleWithin = time.Since(a.sent)
-		}
-
-		// The prefill of a long prompt is silent. An engine that truncates the prompt would always win, so the hedge
-		// needs as large a context window.
-		const worstBytesPerToken = 1
-		maxTokens := c.Tokens(worstBytesPerToken)
-		silentWindow := cmp.Or(c.NumCtx, g.windowOn(silent, &c.Request), maxTokens)
-		c.MinContext = max(c.MinContext, min(maxTokens, silentWindow))
-	}
-
-	return g.lease(a.x, &c, append(slices.Clip(excluded), silent.ID()), ifFree)
-}
-
-// streamsStuck reports whether all responses of a node's engine to this gateway are silent.
-func (g *Gateway) streamsStuck(target cluster.Target) bool {
-	last := g.lastToken(target)
-	return last > 0 && time.Since(time.Unix(0, last)) >= g.cfg().Stall.Ceiling
 }
 
 // unresponsive reports whether an engine fails its node's health checks, or the node has sent no heartbeat for some seconds.

@@ -55,8 +55,9 @@ func (g *Gateway) watchSilence(a *attempt, second secondEngine) {
 			g.noteStall(a)
 			a.cancel(why)
 		},
-		frozen:   func() bool { return g.isFrozen(a) },
-		responds: func() bool { return !g.unresponsive(a.target) },
+		noteSilence: func(silent time.Duration) { g.watchRunner(a, silent) },
+		frozen:      func() bool { return g.isFrozen(a) },
+		responds:    func() bool { return !g.unresponsive(a.target) },
 		failed: func(err error) {
 			g.deps.Log.Debug("another node could not take over a stalled response", "id", a.x.id, "silent", a.target.Name(), "why", err)
 		},
@@ -109,11 +110,16 @@ func (g *Gateway) beforeFirstToken(req *request, a *attempt) time.Duration {
 
 // expectedSilence returns how long a healthy engine may be silent at this place of the stream, 0 if it sends each token as it is generated.
 func (s *stream) expectedSilence() time.Duration {
+	runner := s.g.runnerState(s.current)
 	switch a := s.current; {
 	case a.outcome.First == 0:
 		return s.g.beforeFirstToken(s.req, a)
 	case !s.mayBeSilent() || s.tracker.Finished():
 		return 0
+	case runner == runnerStands:
+		return silenceMargin * s.g.cfg().Stall.Ceiling
+	case runner == runnerWorks:
+		return s.longestSilence()
 	case s.calls.hasWhole() && !s.sink.aggregates():
 		// The engine may be writing a long next call. A hedge would have to repeat the earlier calls exactly, and might then go on otherwise.
 		return s.longestSilence()

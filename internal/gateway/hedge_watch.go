@@ -31,6 +31,7 @@ type watch struct {
 	waitedSinceCheck time.Duration // for the engine
 
 	cancelHedge context.CancelFunc // nil if no hedge is running
+	leaveQueue  context.CancelFunc // ends that hedge if it still waits for a slot
 	hedgeDone   chan struct{}      // closed when the hedge has ended
 	next        *continuation      // the response of a hedge that has won
 }
@@ -38,18 +39,19 @@ type watch struct {
 // watched is what a watch needs to know of its response.
 type watched struct {
 	secondEngine
-	x        *exchange
-	floor    time.Duration           // below this silence nothing is checked
-	responds func() bool             // reports whether the engine and its node respond
-	frozen   func() bool             // reports whether another request has just found the engine frozen
-	slow     func()                  // reports that the client reads slowly
-	cancel   context.CancelCauseFunc // ends the exchange with the engine
-	failed   func(error)             // reports a hedge that has failed
+	x           *exchange
+	floor       time.Duration           // below this silence nothing is checked
+	noteSilence func(time.Duration)     // is told the length of the silence at each check
+	responds    func() bool             // reports whether the engine and its node respond
+	frozen      func() bool             // reports whether another request has just found the engine frozen
+	slow        func()                  // reports that the client reads slowly
+	cancel      context.CancelCauseFunc // ends the exchange with the engine
+	failed      func(error)             // reports a hedge that has failed
 }
 
 // secondEngine says when and how another engine is asked. The watch calls both functions only while the reader waits for the engine.
 type secondEngine struct {
-	// findHedge leases another engine, and returns nil if none is free. yield cancels the hedge if somebody needs its slot.
+	// findHedge returns a hedge, or nil if that needs a free engine and there is none. yield cancels the hedge if somebody needs its slot.
 	findHedge func(silent time.Duration, yield func()) hedge
 	// expectedSilence returns how long the first engine may be silent because of its work, such as a long prefill.
 	expectedSilence func() time.Duration
@@ -119,6 +121,14 @@ func (w *watch) noteToken() (silent time.Duration, at time.Time) {
 	return silent, w.since
 }
 
+// noteUpload notes that the engine has taken another part of the request's body, so that its silence begins anew.
+func (w *watch) noteUpload() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.waited = 0
+	w.since = time.Now()
+}
+
 // accept notes that the response is good. A hedge of the whole request is useless from now on.
 func (w *watch) accept() {
 	w.mu.Lock()
@@ -136,12 +146,15 @@ func (w *watch) overtaken() bool {
 	return w.next != nil
 }
 
-// successor returns the hedge's response, nil if there is none, and how long the first engine was silent. It waits for a hedge that is
-// still running, because the first engine has failed.
+// successor returns the hedge's response, nil if there is none, and how long the first engine was silent. It waits for a hedge that
+// has an engine, because the first one has failed.
 func (w *watch) successor() (next *continuation, silent time.Duration) {
 	w.mu.Lock()
 	running := w.cancelHedge != nil
 	done := w.hedgeDone
+	if running {
+		w.leaveQueue()
+	}
 	w.mu.Unlock()
 
 	// A hedge can win only while the reader waits.
@@ -177,45 +190,57 @@ func (w *watch) stop() {
 func (w *watch) check() {
 	// A hedge either wins or yields its slot, but never both. Whichever comes first sets settled.
 	var settled atomic.Bool
-	ctx, ask := w.beginHedge(&settled)
+	ctx, queued, ask := w.beginHedge(&settled)
 	if ask == nil {
 		return
 	}
 
 	defer w.x.running.Done()
-	next, failed := ask(ctx)
-	if failed != nil {
+	next, failed := ask(ctx, queued)
+	switch {
+	case failed != nil && failed.fromEngine():
 		w.failed(failed.err)
+	case failed != nil:
+		w.forgetHedges()
 	}
 	w.endHedge(ctx, next, &settled)
 }
 
-// beginHedge returns a hedge and its context. If none should begin now, it schedules the next check and returns nil.
-func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
+// forgetHedges lets the next hedge begin soon, because the last one has got no engine.
+func (w *watch) forgetHedges() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.askedAt = 0
+	w.backoff = 0
+}
+
+// beginHedge returns a hedge and its contexts. If none should begin now, it schedules the next check and returns nil.
+func (w *watch) beginHedge(settled *atomic.Bool) (ctx, queued context.Context, _ hedge) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.ended || w.cancelHedge != nil {
-		return nil, nil
+		return nil, nil, nil
 	}
 
 	// While the reader is busy with the client, the engine does not count as silent.
 	if !w.waiting || w.findHedge == nil {
 		w.checkClient()
 		w.timer.Reset(hedgeInterval)
-		return nil, nil
+		return nil, nil, nil
 	}
 	w.wasBusy = false
 
 	// An unresponsive engine is hedged as soon as the floor is reached.
 	silent := w.waited + time.Since(w.since)
+	w.noteSilence(silent)
 	hedgeAfter := w.hedgeAfter()
 	switch {
 	case silent < w.floor:
 		w.timer.Reset(w.floor - silent)
-		return nil, nil
+		return nil, nil, nil
 	case silent < hedgeAfter && w.responds():
 		w.timer.Reset(min(hedgeAfter-silent, hedgeInterval))
-		return nil, nil
+		return nil, nil, nil
 	}
 
 	// If the hedge wins, its context lives as long as the request.
@@ -230,14 +255,15 @@ func (w *watch) beginHedge(settled *atomic.Bool) (context.Context, hedge) {
 		cancel()
 		// The next check comes sooner, because many requests may be waiting for a free slot.
 		w.timer.Reset(hedgeInterval / 2)
-		return nil, nil
+		return nil, nil, nil
 	}
 
 	w.cancelHedge = cancel
+	queued, w.leaveQueue = context.WithCancel(ctx)
 	w.hedgeDone = make(chan struct{})
 	w.askedAt = silent
 	w.x.running.Add(1)
-	return ctx, ask
+	return ctx, queued, ask
 }
 
 // checkClient calls w.slow if the client has kept the reader busy since the last check.

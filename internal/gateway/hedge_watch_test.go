@@ -15,12 +15,13 @@ func TestAHedgeWinsOnlyIfTheFirstEngineHasAddedNothing(t *testing.T) {
 			var w watch
 			var cancelled atomic.Bool
 			answered := make(chan struct{})
-			ask := func(context.Context) (*continuation, *failure) { <-answered; return &continuation{}, nil }
+			ask := func(_, _ context.Context) (*continuation, *failure) { <-answered; return &continuation{}, nil }
 			w.waitBegins()
 			w.start(watched{
 				x: &exchange{ctx: t.Context()}, floor: time.Second,
 				secondEngine: secondEngine{func(time.Duration, func()) hedge { return ask }, func() time.Duration { return 0 }},
 				slow:         func() {},
+				noteSilence:  func(time.Duration) {},
 				frozen:       func() bool { return false },
 				responds:     func() bool { return true }, cancel: func(error) { cancelled.Store(true) },
 			}, time.Second)

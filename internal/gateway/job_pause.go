@@ -193,13 +193,11 @@ func (s *stream) resumerAfterPause() *resumer {
 	return r
 }
 
-// checkTimeout bounds canContinue, during which the job's stream is not read.
-const checkTimeout = 2 * time.Second
-
 // canContinue reports whether the engine can continue the response. Where that depends on the model's template, it has the prompt
 // rendered. It cannot use chooseMethod, which also counts tokens, and would wait for the job's own slot to do so.
 func (r *resumer) canContinue(lease *cluster.Lease) bool {
-	ctx, cancel := context.WithTimeout(r.x.ctx, checkTimeout)
+	// The job's stream is not read meanwhile, so the check may take only as long as a stall.
+	ctx, cancel := context.WithTimeout(r.x.ctx, r.g.cfg().Stall.Ceiling)
 	defer cancel()
 	memory := reservation{budget: &r.g.bodies}
 	defer memory.release()
@@ -256,7 +254,7 @@ func (j *job) notePause(paused *failure, yieldsUntil time.Time) {
 		s.current.closePaused()
 	} else {
 		// The request will be sent again, and the paused attempt does not count.
-		j.x.attempts--
+		j.x.attempts.Add(-1)
 	}
 
 	j.lackWindow = nil

@@ -3,6 +3,7 @@ package gateway
 import (
 	"context"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -91,12 +92,12 @@ func (j *job) editClaim() *cluster.Claim {
 // attempt sends the request to a leased engine. A hedge may respond in its place.
 func (j *job) attempt(granted grant) (*attempt, *failure) {
 	x := j.x
-	x.attempts++
+	x.attempts.Add(1)
 	x.progress.setTarget(granted.Target)
 	x.progress.why.Store(&granted.Why)
 
 	a, failed := j.runPausable(granted, func(ctx context.Context) (*attempt, *failure) {
-		return j.g.start(ctx, x, j.req, granted, mayHedge)
+		return j.startRecallable(ctx, granted)
 	})
 	if ctxErr := contextError(x.ctx); ctxErr != nil {
 		x.spent.worked.Store(true)
@@ -115,6 +116,30 @@ func (j *job) attempt(granted grant) (*attempt, *failure) {
 		x.progress.setTarget(a.target)
 	}
 	return a, failed
+}
+
+// startRecallable starts an attempt. If the scheduler recalls it before the response begins, it fails as if the engine were full.
+func (j *job) startRecallable(ctx context.Context, granted grant) (*attempt, *failure) {
+	if granted.OnRecall == nil {
+		return j.g.start(ctx, j.x, j.req, granted, mayHedge)
+	}
+
+	// The attempt either begins or is recalled. Whichever comes first sets settled.
+	var settled atomic.Bool
+	ctx, cancel := context.WithCancelCause(ctx)
+	granted.OnRecall(func() {
+		if settled.CompareAndSwap(false, true) {
+			cancel(crowdedError{})
+		}
+	})
+
+	a, failed := j.g.start(ctx, j.x, j.req, granted, mayHedge)
+	hedgeWon := a != nil && a.lease != granted.Lease
+	if settled.CompareAndSwap(false, true) || hedgeWon {
+		return a, failed
+	}
+	a.close()
+	return nil, failedAt(granted.Target, crowdedError{})
 }
 
 // deliver passes a good response on to the client.
@@ -148,9 +173,9 @@ func (j *job) noteAttempt(failed *failure) {
 	switch failed.kind {
 	case failover.MayNotFit:
 		j.claim.Purpose = cluster.ForRetry
-		j.x.attempts--
+		j.x.attempts.Add(-1)
 	case failover.Full:
-		j.x.attempts--
+		j.x.attempts.Add(-1)
 	default:
 		if j.last == failover.RetryInBudget || j.last == failover.RetryAfterBackoff {
 			j.wasted++

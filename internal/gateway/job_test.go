@@ -20,6 +20,16 @@ import (
 // byWindow lends a successor only an engine with the context window that the claim needs, and never that of the node a.
 type byWindow struct{ inOrder }
 
+func (s byWindow) Acquire(ctx context.Context, c *cluster.Claim, tried []cluster.EngineID) (*cluster.Lease, error) {
+	if !c.GoesFirst() {
+		return s.inOrder.Acquire(ctx, c, tried)
+	}
+	if lease := s.Try(c, tried); lease != nil {
+		return lease, nil
+	}
+	return nil, cluster.ErrNobody
+}
+
 func (s byWindow) Try(c *cluster.Claim, tried []cluster.EngineID) *cluster.Lease {
 	small := func(n *cluster.Node) bool { return n.Loaded[0].ContextLength < c.MinContext }
 	return slices.DeleteFunc(slices.Clone(s.inOrder), small).Try(c, append(slices.Clip(tried), cluster.EngineID{Node: "a"}))

@@ -52,7 +52,7 @@ const (
 // errNoSlot says that no engine has a free slot now.
 var errNoSlot = errors.New("no engine has a free slot")
 
-// lease asks the scheduler for a slot of an engine that is not excluded. Every attempt gets its lease here.
+// lease asks the scheduler for a slot of an engine that is not excluded.
 // The error is errNoSlot, a *cluster.LimitError, or one of Scheduler.Acquire.
 func (g *Gateway) lease(x *exchange, claim *cluster.Claim, excluded []cluster.EngineID, wait waiting) (grant, error) {
 	excluded = x.selfTest.exclude(g, claim, excluded)
@@ -92,6 +92,13 @@ func (g *Gateway) lease(x *exchange, claim *cluster.Claim, excluded []cluster.En
 			return grant{}, context.Cause(x.ctx)
 		}
 	}
+}
+
+// leaseFirst waits at the head of the queue, for a response that has broken or stalled. That does not count as the request's queue time.
+func (g *Gateway) leaseFirst(ctx context.Context, x *exchange, claim *cluster.Claim, excluded []cluster.EngineID) (grant, error) {
+	excluded = x.selfTest.exclude(g, claim, excluded)
+	lease, err := g.deps.Acquire(ctx, claim, excluded)
+	return grant{Lease: lease, claim: claim, excluded: excluded}, err
 }
 
 // beginWait shows operators that the request waits for a slot, if it needs one.

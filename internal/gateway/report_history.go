@@ -20,6 +20,7 @@ const minWaitInside = time.Second
 type phases struct {
 	load, prompt, generate time.Duration
 	window                 int              // the window that the engine used
+	transfer               time.Duration    // in which the body was on its way, from the client and to the engine
 	first                  time.Duration    // from the arrival to the first token, which may come after the headers
 	request                *cluster.Request // with the model behind an alias
 	isWhole                bool             // the engine has read the whole prompt
@@ -42,6 +43,10 @@ func (a *attempt) phases(req *request) phases {
 		isWhole:       a.fit.Whole,
 		trailerTokens: a.trailerTokens(),
 		savedTokens:   a.savedTokens(),
+	}
+	if a.x.attempts.Load() == 1 {
+		beforeSending := a.sent.Sub(a.x.began) - time.Duration(a.x.progress.waited.Load())
+		p.transfer = max(beforeSending, 0) + time.Duration(a.uploading.Load())
 	}
 	if a.outcome.First > 0 {
 		p.first = a.sent.Add(a.outcome.First).Sub(a.x.began)
@@ -99,16 +104,16 @@ func (g *Gateway) historyEntry(x *exchange, listed *api.Request) api.HistoryEntr
 		// Without a stream, the first token arrives with the last, so its time is derived from the engine's timings.
 		first = min(cmp.Or(first, took), took-p.generate)
 		// An engine's timings leave out the wait for its slot.
-		if waitInside := first - queue - p.load - p.prompt; x.attempts == 1 && waitInside >= minWaitInside {
+		if waitInside := first - p.transfer - queue - p.load - p.prompt; x.attempts.Load() == 1 && waitInside >= minWaitInside {
 			queue += waitInside
 		}
 	case first > 0 && x.progress.tokens.Load() > 0:
 		// The engine has reported no timings, so those that the gateway has measured on the stream stand in.
-		p.prompt = first - queue - p.load
+		p.prompt = first - p.transfer - queue - p.load
 		p.generate = generating
 	case spent.OutputTokens == 0:
 		// Nothing was generated, as with embeddings, so all the engine's work was on the prompt.
-		p.prompt = cmp.Or(p.prompt, first-queue-p.load)
+		p.prompt = cmp.Or(p.prompt, first-p.transfer-queue-p.load)
 	}
 
 	// Each duration is clamped, because an engine may report nonsense.

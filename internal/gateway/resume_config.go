@@ -12,7 +12,7 @@ type Resume struct {
 	// MaxBytes limits the text that is buffered for failover. A longer response is aborted if its node fails. Default 1
 	// MiB.
 	MaxBytes int64 `yaml:"max_bytes"`
-	// Wait is how long an interrupted response waits for a node that can resume it, or four times as long if its
+	// Wait is how long an interrupted response waits while no node can resume it, or four times as long if its
 	// connection used NAT hole punching. Default 15s.
 	Wait time.Duration `yaml:"wait"`
 	// DrainGrace is how long responses may continue on a node that is being drained. Other nodes then resume them where

@@ -27,6 +27,7 @@ func (j *job) successorClaim() *cluster.Claim {
 	claim := j.stream.takeoverClaim()
 	hasFailed := j.cause.kind == failover.Broke || j.cause.kind == failover.EngineError
 	claim.AnyVariant = hasFailed && j.stream.mayChangeVariant()
+	claim.SearchEnds = j.searchEnd()
 	return claim
 }
 
@@ -48,7 +49,7 @@ func (j *job) leaseVariant(excluded []cluster.EngineID) (grant, error) {
 	// These replicas have not failed, so they are no reason to use a fallback provider.
 	claim := j.successorClaim()
 	claim.FallbackPolicy = cluster.NeverFallBack
-	return j.g.lease(j.x, claim, excluded, ifFree)
+	return j.g.leaseFirst(j.x.ctx, j.x, claim, excluded)
 }
 
 // checkVariant refuses to have another variant repeat what the client already has. The attempt would end the response with an error,

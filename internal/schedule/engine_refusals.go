@@ -29,6 +29,7 @@ type crowding struct {
 	relaxEvery    time.Duration // time between two rises of the cap
 	servedAt      time.Time     // end of the last response
 	takenUntil    time.Time     // until then, the engine may still count a request that has ended here
+	keptUntil     time.Time     // until then, the slots are kept for a response that has broken here; see takeover.go
 	avoidUntil    time.Time     // until then, other engines go first
 	cooldownUntil time.Time     // until then, other engines go first if they have a free slot; see withoutCoolingDown
 }

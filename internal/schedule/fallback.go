@@ -246,7 +246,7 @@ func (s *Scheduler) maxWait(fallback *cluster.Fallback) time.Duration {
 // fallBackIfBusy returns a lease of a fallback provider for a request that gets no slot of an own engine now, if its wait exceeds
 // maxWait. expected is the rest of the wait, or 0 if that is unknown.
 func (s *Scheduler) fallBackIfBusy(round *round, r *cluster.Claim, tried []cluster.EngineID, expected time.Duration) *cluster.Lease {
-	if r.FallbackPolicy == cluster.NeverFallBack || len(round.view.Holders(r.Key())) == 0 {
+	if r.FallbackPolicy == cluster.NeverFallBack || r.GoesFirst() || len(round.view.Holders(r.Key())) == 0 {
 		return nil
 	}
 

@@ -47,22 +47,6 @@ func TestASecondAttemptNeedsALoadedModelAndAFreeSlot(t *testing.T) {
 	}
 }
 
-func TestAnUrgentRequestDoesNotWait(t *testing.T) {
-	s := scheduler(t, Default(), slots(loaded(ready("a", "m"), "m", 0), 1), slots(loaded(ready("b", "m"), "m", 0), 1))
-	rest := prompt(1)
-	rest.Purpose = cluster.ForTakeover
-	busy := s.Try(prompt(1), nil)
-	if lease := s.Try(rest, nil); lease == nil || lease.Node.ID == busy.Node.ID {
-		t.Fatalf("%+v, though another has a free slot", lease)
-	}
-	if s.Try(prompt(1), nil) != nil {
-		t.Fatal("there is a third slot")
-	}
-	if lease, err := s.Acquire(t.Context(), rest, nil); err != nil || lease == nil {
-		t.Errorf("the urgent request waits for a slot: %v", err)
-	}
-}
-
 func TestShedRefusesTheCallerThatHoldsMostMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := scheduler(t, Default(), oneSlot())

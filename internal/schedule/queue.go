@@ -119,8 +119,10 @@ func (q *queue) add(w *waiter) {
 	cost := tokenCost(w.r)
 	share := priorityWeight(w.r.Priority)
 	switch {
+	case w.r.GoesFirst():
+		w.tag = -2
 	case w.r.Purpose == cluster.ForRetry:
-		// A retry goes before all others, because it has had its turn once.
+		// A retry goes before the rest, because it has had its turn once.
 		w.tag = -1
 	case w.r.Returns:
 		// A request that a node has refused keeps its place.
@@ -197,7 +199,7 @@ func (q *queue) drop(w *waiter) bool {
 
 	// Refund the cost, so that the caller's next request is not delayed.
 	a := q.accounts[account{w.r.Caller, w.r.Priority}]
-	wasCharged := w.r.Purpose != cluster.ForRetry && !w.r.Returns
+	wasCharged := !w.r.HasHadTurn() && !w.r.Returns
 	if a != nil && wasCharged {
 		a.paidUntil = max(q.virtualTime, a.paidUntil-tokenCost(w.r)/priorityWeight(w.r.Priority))
 	}
@@ -244,7 +246,7 @@ func (q *queue) correctCost(r *cluster.Claim, outcome cluster.Outcome) {
 func (q *queue) newestOfHeaviest(caller string, extra int64, weigh func(*waiter) int64) (newest *waiter) {
 	sums := map[string]int64{caller: extra}
 	for _, w := range q.waiters {
-		if w.r.Purpose != cluster.ForRetry {
+		if !w.r.HasHadTurn() {
 			sums[w.r.Caller] += weigh(w)
 		}
 	}
@@ -262,7 +264,7 @@ func (q *queue) newestOfHeaviest(caller string, extra int64, weigh func(*waiter)
 	}
 
 	for _, w := range q.waiters {
-		counts := w.r.Caller == heaviest && w.r.Purpose != cluster.ForRetry && weigh(w) > 0
+		counts := w.r.Caller == heaviest && !w.r.HasHadTurn() && weigh(w) > 0
 		if counts && (newest == nil || w.order > newest.order) {
 			newest = w
 		}

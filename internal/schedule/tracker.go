@@ -42,6 +42,13 @@ func (t tracker) IsQueued() bool {
 	return t.a.isQueued()
 }
 
+// onRecall is the lease's OnRecall.
+func (t tracker) onRecall(recall func()) {
+	t.s.mu.Lock()
+	defer t.s.mu.Unlock()
+	t.a.recall = recall
+}
+
 // done is the lease's Done.
 func (t tracker) done(outcome cluster.Outcome) {
 	t.s.mu.Lock()

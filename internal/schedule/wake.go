@@ -33,7 +33,8 @@ const (
 // wakeFor wakes the best of round.sleepers if the request is worth it. It returns that node, or nil.
 // since is the time at which the request began to wait.
 func (s *Scheduler) wakeFor(round *round, r *cluster.Claim, since time.Time, bids []bid) *cluster.Node {
-	if len(round.sleepers) == 0 {
+	// A stalled response may yet go on, so it is not worth a wake-up.
+	if len(round.sleepers) == 0 || r.HasStalled {
 		return nil
 	}
 	noBids := len(bids) == 0
