@@ -275,7 +275,7 @@ gateway:
     # MiB.
     max_bytes: 1048576
 
-    # wait is how long an interrupted response waits for a node that can resume it, or four times as long if its
+    # wait is how long an interrupted response waits while no node can resume it, or four times as long if its
     # connection used NAT hole punching. Default 15s.
     wait: 15s
 
