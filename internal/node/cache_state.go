@@ -161,7 +161,7 @@ func probeRunner(ctx context.Context, last runnerProbe, find func() (promptcache
 	}
 
 	// llama.cpp refuses an empty file name as invalid before it touches a slot. If it has no folder to save in, it gives another error.
-	_, _, err = r.Save(ctx, 0, "")
+	_, err = r.Save(ctx, 0, "")
 	if errors.Is(err, runner.ErrInvalid) {
 		err = nil
 	}

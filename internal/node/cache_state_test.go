@@ -17,8 +17,8 @@ type savingRunner struct {
 
 func (r *savingRunner) Awake(context.Context) bool { return !r.ended }
 
-func (r *savingRunner) Save(context.Context, int, string) (int, int64, error) {
-	return 0, 0, runner.ErrInvalid
+func (r *savingRunner) Save(context.Context, int, string) (runner.Saved, error) {
+	return runner.Saved{}, runner.ErrInvalid
 }
 
 func TestAReloadIsNotReportedAsAMissingRunner(t *testing.T) {
@@ -53,8 +53,8 @@ func TestAReloadIsNotReportedAsAMissingRunner(t *testing.T) {
 // failingRunner responds to every save with an error of its own, such as status 503 while it loads.
 type failingRunner struct{ savingRunner }
 
-func (*failingRunner) Save(context.Context, int, string) (int, int64, error) {
-	return 0, 0, runner.ErrRefused
+func (*failingRunner) Save(context.Context, int, string) (runner.Saved, error) {
+	return runner.Saved{}, runner.ErrRefused
 }
 
 func TestOnlyARunnerThatChecksTheFileNameCountsAsAbleToSave(t *testing.T) {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
 // Around sends a turn, which is a long prompt of a conversation, to an engine of this node. It first restores the prompt's beginning
@@ -202,6 +203,25 @@ func (k *Keeper) recordTurn(ctx context.Context, cache *modelCache, turn *cached
 	prefilled := float64(turn.tokens) * (1 - cachedShare)
 	if took > 0 && prefilled >= minPrefilled {
 		cache.prefillTime = min(took.Seconds()/prefilled, guessPrefill)
+	}
+}
+
+// awaitRecorded gives the turns that have just ended a moment to be recorded.
+func (k *Keeper) awaitRecorded(ctx context.Context, cache *modelCache) {
+	const (
+		moment = time.Second
+		step   = 5 * time.Millisecond
+	)
+
+	began := time.Now()
+	for {
+		k.mu.Lock()
+		ending := cache.justEnded
+		k.mu.Unlock()
+
+		if ending == 0 || time.Since(began) >= moment || !periodic.Sleep(ctx, step) {
+			return
+		}
 	}
 }
 

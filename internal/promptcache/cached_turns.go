@@ -97,7 +97,7 @@ func (k *Keeper) findRunner(ctx context.Context, cache *modelCache, load bool) (
 		if f.Binding != cache.binding {
 			continue
 		}
-		cache.bytesPerToken = float64(f.Size) / float64(f.Tokens)
+		cache.learnSize(f)
 
 		// If this very runner has written the file, only the node has restarted, and the runner still has the conversation.
 		if f.Runner == facts.ID && awake {
@@ -129,7 +129,7 @@ func (cache *modelCache) bestMatch(turn indexedTurn) (best *cachedTurn, common i
 	for i, t := range cache.held {
 		// The newest conversations are in the slots. The others are in RAM, from which the runner drops the oldest when it is full.
 		if i >= inSlots {
-			freeRAM -= float64(t.tokens) * cache.bytesPerToken
+			freeRAM -= cache.sizeOf(t.tokens)
 			if freeRAM < 0 {
 				break
 			}

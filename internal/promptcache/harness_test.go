@@ -88,21 +88,23 @@ func (l *llama) Slots(context.Context) ([]runner.Slot, error) {
 	}
 	slots := []runner.Slot{slot}
 	for i := range l.emptySlots {
-		slots = append(slots, runner.Slot{ID: i + 1})
+		slots = append(slots, runner.Slot{ID: i + 1, Busy: i < l.streams})
 	}
 	return slots, nil
 }
 
-func (l *llama) Save(_ context.Context, _ int, name string) (int, int64, error) {
+func (l *llama) Save(_ context.Context, _ int, name string) (runner.Saved, error) {
 	l.mu.Lock()
 	data, tokens, takes, fails := stateOf(l.slot, l.facts.Binding), len(l.slot)*messageTokens, l.saveTakes, l.saveFails
+	data = append(data, make([]byte, l.checkpointBytes)...)
+	batchTakes := l.batchTakes
 	l.saves++
 	l.mu.Unlock()
-	time.Sleep(takes)
+	time.Sleep(batchTakes + takes)
 	if fails != nil {
-		return 0, 0, errors.Join(fails, os.WriteFile(filepath.Join(l.folder, name), data[:100], 0o644))
+		return runner.Saved{}, errors.Join(fails, os.WriteFile(filepath.Join(l.folder, name), data[:100], 0o644))
 	}
-	return tokens, int64(len(data)), os.WriteFile(filepath.Join(l.folder, name), data, 0o644)
+	return runner.Saved{Tokens: tokens, Size: int64(len(data)), Took: takes}, os.WriteFile(filepath.Join(l.folder, name), data, 0o644)
 }
 
 func (l *llama) Restore(_ context.Context, _ int, name string) (int, error) {
@@ -110,6 +112,7 @@ func (l *llama) Restore(_ context.Context, _ int, name string) (int, error) {
 	defer l.mu.Unlock()
 	l.slot, l.restores = nil, l.restores+1
 	data, err := os.ReadFile(filepath.Join(l.folder, name))
+	data = data[:max(len(data)-l.checkpointBytes, 0)]
 	if err != nil || len(data)%messageSize != 12 {
 		return 0, runner.ErrRefused
 	}
@@ -209,8 +212,11 @@ type machine struct {
 	listed                 []cluster.Loaded // beside the runner's model, or instead of it
 	stalled                atomic.Bool
 	idleReads              int
-	begins                 int // tokens with which each prompt begins
-	emptySlots             int // that the runner shows beside its one
+	begins                 int           // tokens with which each prompt begins
+	emptySlots             int           // that the runner shows beside its one
+	streams                int           // those of them that are generating a response
+	batchTakes             time.Duration // how long a save waits for the running batch
+	checkpointBytes        int           // that each file has, whatever its length
 	loadTakes, saveTakes   time.Duration
 	saveFails              error
 	loads, saves, restores int

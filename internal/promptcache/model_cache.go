@@ -49,7 +49,8 @@ type modelCache struct {
 	arriving    int           // number of prompts for which the model is being loaded and restored
 	justEnded   int           // number of responses that have ended, and whose slots have not been identified yet
 
-	bytesPerToken           float64   // bytes of a token in a file
+	bytesPerToken           float64   // bytes of a token in the last file
+	fileTokens              int       // the length of that file; 0 if there has been none
 	prefillTime             float64   // the prefill time in seconds per token, or an upper bound of it; 0 if unknown
 	firstTurns, secondTurns float64   // decaying counts of first and second turns
 	misses                  int       // restores in a row that have not helped
@@ -138,6 +139,26 @@ func (cache *modelCache) lock(ctx context.Context) error {
 }
 
 func (cache *modelCache) unlock() { <-cache.using }
+
+// learnSize measures the size of the model's KV caches by one of its files. The caller holds Keeper.mu.
+func (cache *modelCache) learnSize(f *File) {
+	cache.bytesPerToken = float64(f.Size) / float64(f.Tokens)
+	cache.fileTokens = f.Tokens
+}
+
+// sizeOf estimates the bytes of a KV cache, in a file or in the runner's RAM. A short file of a hybrid or sliding-window model consists
+// mostly of checkpoints, so further tokens add only their own keys and values. The caller holds Keeper.mu.
+func (cache *modelCache) sizeOf(tokens int) float64 {
+	size := float64(tokens) * cache.bytesPerToken
+	shape := cache.model.Shape()
+	perFurtherToken := cmp.Or(shape.PerLaterToken, shape.PerToken)
+	if cache.fileTokens == 0 || perFurtherToken == 0 {
+		return size
+	}
+
+	further := float64(tokens-cache.fileTokens) * float64(perFurtherToken)
+	return min(size, float64(cache.fileTokens)*cache.bytesPerToken+max(further, 0))
+}
 
 func (cache *modelCache) isPaused() bool {
 	return !cache.pausedAt.IsZero() && time.Since(cache.pausedAt) < cache.pause

@@ -44,7 +44,7 @@ type Runner interface {
 	Facts() runner.Facts
 	Awake(ctx context.Context) bool
 	Slots(ctx context.Context) ([]runner.Slot, error)
-	Save(ctx context.Context, slot int, name string) (tokens int, size int64, err error)
+	Save(ctx context.Context, slot int, name string) (runner.Saved, error)
 	Restore(ctx context.Context, slot int, name string) (tokens int, err error)
 	Vacate(ctx context.Context) (slot int, err error)
 	Read(ctx context.Context, tokens []int32) (slot int, err error)

@@ -158,8 +158,8 @@ func (k *Keeper) executePlan(
 	}
 
 	loadedAt := time.Now()
-	r, err := k.runnerFor(ctx, cache, turn, p)
-	if r == nil {
+	r, err := k.runnerFor(ctx, cache, p)
+	if err != nil || k.holdsAsMuch(ctx, cache, turn, p.file) {
 		stop(context.Canceled)
 		return nil, err
 	}
@@ -178,6 +178,11 @@ func (k *Keeper) executePlan(
 		return nil, err
 	}
 	waited := time.Since(waitBegan)
+
+	// The request that has just left the slot may have been an earlier turn of the same conversation.
+	if k.holdsAsMuch(ctx, cache, turn, p.file) {
+		return nil, nil
+	}
 
 	restoreCtx, cancel := context.WithTimeout(ctx, p.gain)
 	defer cancel()
@@ -219,9 +224,8 @@ func (k *Keeper) lockSoon(ctx context.Context, cache *modelCache, patience time.
 	}
 }
 
-// runnerFor returns the runner of the loaded model, if the plan's file fits it. It returns nil without an error if the runner already
-// holds as much of the prompt as the file does.
-func (k *Keeper) runnerFor(ctx context.Context, cache *modelCache, turn indexedTurn, p *plan) (Runner, error) {
+// runnerFor returns the runner of the loaded model, if the plan's file fits it.
+func (k *Keeper) runnerFor(ctx context.Context, cache *modelCache, p *plan) (Runner, error) {
 	if err := k.lockSoon(ctx, cache, p.gain/10); err != nil {
 		return nil, errInUse
 	}
@@ -239,13 +243,17 @@ func (k *Keeper) runnerFor(ctx context.Context, cache *modelCache, turn indexedT
 	if facts := r.Facts(); shortHash(facts.Binding) != p.file.Binding || p.file.Tokens > facts.Context {
 		return nil, errors.New("the model runs with a different llama.cpp build, context length or KV cache type")
 	}
+	return r, nil
+}
+
+// holdsAsMuch reports whether the runner already holds as much of a turn as a file does.
+func (k *Keeper) holdsAsMuch(ctx context.Context, cache *modelCache, turn indexedTurn, f *File) bool {
+	k.awaitRecorded(ctx, cache)
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	if _, cached := cache.bestMatch(turn); cached >= turn.commonBytes(p.file.Prompt) {
-		return nil, nil
-	}
-	return r, nil
+	_, cached := cache.bestMatch(turn)
+	return cached >= turn.commonBytes(f.Prompt)
 }
 
 // restoreIntoSlot restores a checked file into a free slot.

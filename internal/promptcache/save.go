@@ -14,6 +14,7 @@ import (
 //
 // The runner, the process that runs the model, does nothing else while it saves, and cannot be interrupted. So a save never begins if
 // its cost exceeds its gain. If the cost is more than a small part of the gain, the save waits until a new request has become unlikely.
+// A save also stalls the responses in the runner's other slots, so beside these only a cheap one is made, and only before its loss.
 
 const (
 	// minIdle is the least time that an engine must have been idle before a save. A request that is queued elsewhere arrives within
@@ -35,11 +36,16 @@ const (
 	workTimeout = 10 * time.Minute
 	// guessWriting is the bytes a second of a save, until one is measured.
 	guessWriting = 500e6
+	// slowWriting takes the place of that guess if a wrong one would stall running responses. It is the speed of a slow hard disk.
+	slowWriting = 50e6
+	// maxStall is how many seconds a save may stall running responses.
+	maxStall = 0.5
 )
 
 // worth is what a save is expected to cost and to gain.
 type worth struct {
 	cost, gain float64 // in seconds
+	stall      float64 // the cost at the measured speed of saves, or else on a slow disk
 	size       int64   // of the file, in bytes
 }
 
@@ -48,6 +54,7 @@ func (k *Keeper) worthOf(cache *modelCache, turn *cachedTurn) worth {
 	perToken := k.secondsPerToken(cache, 0)
 	files := k.store.all()
 	writeRate := k.rateOf(writingRate, guessWriting)
+	safeRate := k.rateOf(writingRate, slowWriting)
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -56,12 +63,19 @@ func (k *Keeper) worthOf(cache *modelCache, turn *cachedTurn) worth {
 		tokens -= turn.tokensIn(f)
 	}
 
-	size := float64(turn.tokens) * cache.bytesPerToken
+	size := cache.sizeOf(turn.tokens)
 	return worth{
-		cost: size / writeRate,
-		gain: cache.continueChance(turn) * float64(tokens) * perToken,
-		size: int64(size),
+		cost:  size / writeRate,
+		gain:  cache.continueChance(turn) * float64(tokens) * perToken,
+		stall: size / safeRate,
+		size:  int64(size),
 	}
+}
+
+// mayStall reports whether the save is cheap enough to stall so many running responses.
+func (w worth) mayStall(responses int) bool {
+	isCheap := w.stall <= maxStall && float64(responses)*w.stall <= cheapShare*w.gain
+	return responses == 0 || isCheap
 }
 
 // idleNeeded returns how long the engine must have been idle before a save. pays is false if the save is not worth its time.
@@ -154,7 +168,7 @@ func (k *Keeper) saveDisplaced(ctx context.Context, engine, model string, turn *
 		}
 	}
 	k.mu.Unlock()
-	if cache == nil || k.deps.Busy(engine) > 0 {
+	if cache == nil {
 		return
 	}
 
@@ -180,7 +194,7 @@ func (k *Keeper) saveDisplaced(ctx context.Context, engine, model string, turn *
 	}
 }
 
-// SaveAll saves the conversations of all idle engines, before these stop.
+// SaveAll saves the conversations of all engines, before these stop.
 func (k *Keeper) SaveAll(ctx context.Context) {
 	k.saveNow(ctx, 1, func(*modelCache) bool { return true })
 }
@@ -201,7 +215,7 @@ func (k *Keeper) saveNow(ctx context.Context, minRatio float64, selected func(*m
 // saveIfWorth is saveNow for one turn.
 func (k *Keeper) saveIfWorth(ctx context.Context, cache *modelCache, turn *cachedTurn, minRatio float64) {
 	w := k.worthOf(cache, turn)
-	if w.gain < minGain || minRatio*w.cost > w.gain || k.deps.Busy(cache.engine) > 0 {
+	if w.gain < minGain || minRatio*w.cost > w.gain || !w.mayStall(k.deps.Busy(cache.engine)) {
 		return
 	}
 
@@ -217,22 +231,11 @@ func (k *Keeper) saveIfWorth(ctx context.Context, cache *modelCache, turn *cache
 	}
 }
 
-// unsavedOf returns the turns that could be saved. It gives a response that has just ended a moment to be noted.
+// unsavedOf returns the turns that could be saved, including those whose response has just ended.
 func (k *Keeper) unsavedOf(ctx context.Context, cache *modelCache) []*cachedTurn {
-	const (
-		moment = time.Second
-		step   = 5 * time.Millisecond
-	)
+	k.awaitRecorded(ctx, cache)
 
-	began := time.Now()
-	for {
-		k.mu.Lock()
-		ending := cache.justEnded
-		unsaved := slices.DeleteFunc(slices.Clone(cache.held), func(t *cachedTurn) bool { return !t.unsaved })
-		k.mu.Unlock()
-
-		if ending == 0 || time.Since(began) >= moment || !periodic.Sleep(ctx, step) {
-			return unsaved
-		}
-	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.DeleteFunc(slices.Clone(cache.held), func(t *cachedTurn) bool { return !t.unsaved })
 }

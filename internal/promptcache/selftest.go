@@ -144,7 +144,9 @@ func (k *Keeper) saveTrial(ctx context.Context, cache *modelCache, f *File) (Run
 		return nil, errInUse
 	}
 
-	f.Tokens, f.Size, err = r.Save(ctx, slot, k.store.name(f.ID))
+	saved, err := r.Save(ctx, slot, k.store.name(f.ID))
+	f.Tokens = saved.Tokens
+	f.Size = saved.Size
 	if err == nil && f.Tokens < trialTokens {
 		err = fmt.Errorf("the engine saved %d of %d tokens", f.Tokens, trialTokens)
 	}

@@ -232,7 +232,7 @@ func prefillInSteps(ctx context.Context, r Runner, tokens []int32, step int) (sl
 	done := 0
 	for {
 		slots, err := r.Slots(ctx)
-		if ctx.Err() != nil || anyBusy(slots) {
+		if ctx.Err() != nil || countBusy(slots) > 0 {
 			return 0, 0, errInUse
 		}
 		if err != nil {
@@ -262,6 +262,11 @@ func slotHolds(slots []runner.Slot, id, tokens int) bool {
 	return exists && slots[id].Task != nil && slots[id].Tokens == tokens
 }
 
-func anyBusy(slots []runner.Slot) bool {
-	return slices.ContainsFunc(slots, func(slot runner.Slot) bool { return slot.Busy })
+func countBusy(slots []runner.Slot) (busy int) {
+	for _, slot := range slots {
+		if slot.Busy {
+			busy++
+		}
+	}
+	return busy
 }

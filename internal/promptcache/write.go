@@ -31,7 +31,7 @@ func (k *Keeper) save(ctx context.Context, cache *modelCache, turn *cachedTurn, 
 	}
 
 	began := time.Now()
-	f, err := k.write(ctx, cache, turn, w.size)
+	f, err := k.write(ctx, cache, turn, w)
 	if errors.Is(err, errInUse) {
 		return
 	}
@@ -39,14 +39,12 @@ func (k *Keeper) save(ctx context.Context, cache *modelCache, turn *cachedTurn, 
 	k.mu.Lock()
 	turn.unsaved = false
 	if err == nil {
-		cache.bytesPerToken = float64(f.Size) / float64(f.Tokens)
+		cache.learnSize(f)
 	}
 	k.mu.Unlock()
 
 	switch {
 	case err == nil:
-		// This rate is remembered for long, because a slow save blocks the engine.
-		k.recordRate(writingRate, f.Size, time.Since(began), cluster.PerDay)
 		k.deps.Log.Debug("saved a KV cache", "model", cache.model.Name, "tokens", f.Tokens, "bytes", f.Size, "took", time.Since(began))
 		k.queueStandbyCopy(f)
 	case errors.Is(err, runner.ErrNoFolder):
@@ -57,7 +55,7 @@ func (k *Keeper) save(ctx context.Context, cache *modelCache, turn *cachedTurn, 
 }
 
 // write has the runner save a turn's slot, if that still holds the turn.
-func (k *Keeper) write(ctx context.Context, cache *modelCache, turn *cachedTurn, size int64) (*File, error) {
+func (k *Keeper) write(ctx context.Context, cache *modelCache, turn *cachedTurn, w worth) (*File, error) {
 	r := k.lastRunner(ctx, cache)
 	if r == nil {
 		return nil, errors.New("the model is no longer loaded")
@@ -68,7 +66,7 @@ func (k *Keeper) write(ctx context.Context, cache *modelCache, turn *cachedTurn,
 		return nil, err
 	case !slices.ContainsFunc(slots, turn.isIn):
 		return nil, errors.New("its slot now holds another prompt")
-	case anyBusy(slots):
+	case !w.mayStall(countBusy(slots)):
 		return nil, errInUse
 	}
 
@@ -92,16 +90,22 @@ func (k *Keeper) write(ctx context.Context, cache *modelCache, turn *cachedTurn,
 		return nil, errors.New("its API key is no longer valid")
 	}
 
-	if err := k.store.beginWrite(ctx, f.ID, size); err != nil {
+	if err := k.store.beginWrite(ctx, f.ID, w.size); err != nil {
 		return nil, err
 	}
-	f.Tokens, f.Size, err = r.Save(ctx, turn.slot, k.store.name(f.ID))
+	saved, err := r.Save(ctx, turn.slot, k.store.name(f.ID))
+	savedAt := time.Now()
+	f.Tokens = saved.Tokens
+	f.Size = saved.Size
 	if err == nil {
 		err = k.seal(f, turn)
 	}
 	if err != nil {
 		return nil, errors.Join(err, k.store.discard(f.ID, f.Size))
 	}
+
+	// This rate is remembered for long, because a slow save blocks the engine.
+	k.recordRate(writingRate, f.Size, saved.Took+time.Since(savedAt), cluster.PerDay)
 
 	// The new file is compared with the others for a shared system prompt, before it replaces those of its own conversation.
 	k.planShared(cache, turn, f)

@@ -104,13 +104,26 @@ func (s *Server) Slots(ctx context.Context) (slots []Slot, err error) {
 	return slots, nil
 }
 
+// Saved describes a file that a server has written.
+type Saved struct {
+	Tokens int
+	Size   int64 // in bytes
+	// Took is how long the server has written. It leaves out the wait for a running batch.
+	Took time.Duration
+}
+
 // Save writes a slot into a file of the server's folder. The server does nothing else meanwhile.
-func (s *Server) Save(ctx context.Context, slot int, name string) (tokens int, size int64, err error) {
+func (s *Server) Save(ctx context.Context, slot int, name string) (Saved, error) {
 	if s.folderErr != nil {
-		return 0, 0, s.folderErr
+		return Saved{}, s.folderErr
 	}
+
 	result, err := s.call(ctx, fmt.Sprintf("/slots/%d?action=save", slot), map[string]any{"filename": name})
-	return int(result.Get("n_saved").Int()), result.Get("n_written").Int(), err
+	return Saved{
+		Tokens: int(result.Get("n_saved").Int()),
+		Size:   result.Get("n_written").Int(),
+		Took:   time.Duration(result.Get("timings.save_ms").Num * float64(time.Millisecond)),
+	}, err
 }
 
 // Restore reads a file of the server's folder into a slot. The slot's previous content is lost, even after an error: see Vacate.
