@@ -397,7 +397,7 @@ func TestAHistoryEndsAfterAMinute(t *testing.T) {
 
 func TestAModelThatIsUnloadedBetweenThePausesRequestsStaysUnloaded(t *testing.T) {
 	t.Parallel()
-	for _, unloadsAfter := range []int64{1, 2} {
+	for _, unloadsAfter := range []int64{1, 2, 3} {
 		t.Run(fmt.Sprint("after rendering ", unloadsAfter), func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				s := newCodingSession(t, c)

@@ -58,7 +58,7 @@ func (v *visit) loadRequest() *http.Request {
 	return v.request(dialect.GenerateRoute, bodyFor(v.Request.Model, fields...))
 }
 
-// forRendering returns a body of Ollama's own API for which the engine only renders the whole prompt.
+// forRendering returns a body for which the engine only renders the prompt. Only /v1/chat/completions may still truncate it.
 func forRendering(body []byte) []byte {
 	return rawjson.With(body, field("_debug_render_only", "true"), field("truncate", "false"), field("stream", "false"), field("keep_alive", "null")).Bytes()
 }

@@ -50,6 +50,11 @@ func (c *Call) runsModel() bool {
 // isNative reports whether the call uses Ollama's own API.
 func (c *Call) isNative() bool { return dialect.DialectOf(c.Request.Path) == dialect.OllamaDialect }
 
+// isConverted reports whether Ollama can render the call's messages only after package native has converted them.
+func (c *Call) isConverted() bool {
+	return c.Request.Path == dialect.MessagesRoute || c.Request.Path == dialect.ResponsesRoute
+}
+
 func (c *Call) generates() bool {
 	_, generates := dialect.FormOf(c.Request.Path)
 	return generates

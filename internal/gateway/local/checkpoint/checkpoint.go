@@ -42,7 +42,11 @@ type Tracker struct {
 	// reach is how many bytes the runner has gone back from a prompt's end without help. A branch within that needs no prefix.
 	reach int
 
-	misses  map[string]misses // by API key
+	misses map[string]misses // by API key
+	// convertsWrongly says that a converted prompt has missed its prefix. The node's converter then differs from the engine's, which no
+	// reload changes.
+	convertsWrongly bool
+
 	savings savings
 }
 
@@ -51,7 +55,9 @@ type Situation struct {
 	CanSend  bool // a prefix would neither wait, nor load the model, nor disturb a restored cache
 	Overlaps bool // the runner is working on another request
 	Slots    int  // of the runner; 0 if that is unknown
-	Shape    Shape
+	// SharedCache says that the slots share one KV cache. The runner then empties all idle ones when a request begins.
+	SharedCache bool
+	Shape       Shape
 }
 
 // Sent is a prompt that the runner has got.
@@ -61,6 +67,7 @@ type Sent struct {
 	bytes       int
 	responses   int
 	isRaw       bool
+	isConverted bool
 	hasFollowUp bool
 	taskBytes   int
 	checkpoints []*checkpoint // those that it is believed to have, in ascending order
@@ -120,7 +127,7 @@ func (t *Tracker) Arrive(p *Prompt, now Situation) (*Sent, *Place) {
 	b := t.branchOf(p)
 	sent := &Sent{
 		owner: p.Owner, hashes: p.hashes, bytes: p.bytes, responses: p.responses, isRaw: p.IsRaw,
-		hasFollowUp: p.hasFollowUp, taskBytes: p.taskBytes(),
+		isConverted: p.IsConverted, hasFollowUp: p.hasFollowUp, taskBytes: p.taskBytes(),
 		family: b.family, checkpoints: b.checkpoints, sharedBytes: b.bytes, depth: b.depth,
 	}
 	sent.isInReach = b.isUseful && b.depth < t.reach
@@ -145,7 +152,7 @@ func (t *Tracker) Arrive(p *Prompt, now Situation) (*Sent, *Place) {
 	}
 
 	isWanted := t.wants(p, b) && !isServed
-	keepsSlot := now.Slots <= 1 || !t.isSpread
+	keepsSlot := now.Slots <= 1 || now.SharedCache || !t.isSpread
 	isPossible := now.CanSend && !now.Overlaps && keepsSlot
 	sends := isWanted && isPossible && t.takeRisk(p, b)
 
@@ -176,7 +183,8 @@ func (t *Tracker) Branches(p *Prompt) bool {
 func (t *Tracker) wants(p *Prompt, b branch) bool {
 	isNeeded := b.isUseful && b.depth >= t.reach
 	wouldLast := b.isCached || t.wasCached
-	return isNeeded && wouldLast && !t.misses[p.Owner].stopPrefixes()
+	wouldBeMissed := t.misses[p.Owner].stopPrefixes() || (p.IsConverted && t.convertsWrongly)
+	return isNeeded && wouldLast && !wouldBeMissed
 }
 
 // makesCheckpointItself reports whether a sliding window can go back to the branch, and the rest of the prompt is a single batch.
