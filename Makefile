@@ -114,7 +114,7 @@ conformance: engine           ## checks the facts about Ollama that a node relie
 	OLLAMAMAX_TIERS=parity $(PARTS) $(PLAIN) $(TEST) -count=1 -v $(OWN_NETWORK) ./e2e/conformance
 
 # SEED=7 prints the tokens of each request of one seed, LOGS=1 the logs, and OLLAMAMAX_BINARY tests another build.
-# RECORDED=1 keeps the plays of Ollama alone in .cache/sequences, and uses them again. MORNINGS=codex/hybrid chooses mornings, and
+# RECORDED=1 keeps the plays of Ollama alone in .cache/sequences, and uses them again. MORNINGS=hybrid/4 chooses mornings, and
 # MORNINGS= plays none.
 MORNINGS ?= $(if $(SEED),,.)
 sequences: engine             ## the prompt tokens in SEEDS=200 sequences and in coding agents' mornings, through a node and with Ollama alone

@@ -56,7 +56,7 @@ func TestFromTheThirdRequestOnOnlyWhatFollowsTheBranchIsProcessed(t *testing.T) 
 	for _, m := range []model{hybrid, sliding} {
 		t.Run(m.parser, func(t *testing.T) {
 			t.Parallel()
-			o := borrowOllama(t, m, 1)
+			o := borrowOllama(t, m, oneSlot)
 			n := startNode(t, "pc", o.url())
 			d := dice{rand.New(rand.NewPCG(1, 1))}
 
@@ -93,7 +93,7 @@ func TestAfterAnUnloadTheSecondRequestGains(t *testing.T) {
 	needPrograms(t)
 	t.Parallel()
 
-	o := borrowOllama(t, hybrid, 1)
+	o := borrowOllama(t, hybrid, oneSlot)
 	n := startNode(t, "pc", o.url())
 	next := shortQuestions(dice{rand.New(rand.NewPCG(1, 1))}, conversation{route: chatRoute, limit: 2}, 1500)
 	ask := func() outcome {
@@ -116,7 +116,7 @@ func TestTheSavedTokensReachTheEntryNode(t *testing.T) {
 	needPrograms(t)
 	t.Parallel()
 
-	o := borrowOllama(t, hybrid, 1)
+	o := borrowOllama(t, hybrid, oneSlot)
 	pc := startNode(t, "pc", o.url())
 	token := gjson.Get(pc.callAsAdmin(t, http.MethodPost, "/api/v1/tokens", "{}"), "token").Str
 	laptop := startNode(t, "laptop", "http://127.0.0.1:9", "--join", token)

@@ -12,7 +12,9 @@
 // Requests never overlap, because their order in the engine would then decide the counts. What the node has processed while a person
 // reads is counted apart. The floor is what a perfect cache would process: each distinct prefix once.
 //
-// `make sequences` also plays a morning of three coding agents, whose sub-agents do overlap; see mornings_test.go.
+// `make sequences` also plays a morning of coding agents on each chat route, whose sub-agents do overlap; see mornings_test.go.
+// Half of the sequences and mornings have four slots in one KV cache, as on a GPU. The llama.cpp of `make engine` copies no prefix between
+// running slots, which that of Ollama's releases does.
 //
 // Start reading at draw_test.go and clients_test.go, and then at sequences_test.go.
 package checkpoints

@@ -38,7 +38,7 @@ type setup struct {
 	seed      int
 	kind      kind
 	model     model
-	slots     int
+	slots     slots
 	users     int // with an API key each; 0 if no keys are used
 	isChinese bool
 	// Each request follows a restart of the node, or an unload of the model, with this probability.
@@ -47,13 +47,13 @@ type setup struct {
 
 func drawSetup(seed int) setup {
 	d := dice{rand.New(rand.NewPCG(uint64(seed), 1))}
-	s := setup{seed: seed, kind: kinds[seed%len(kinds)], model: hybrid, slots: 1}
+	s := setup{seed: seed, kind: kinds[seed%len(kinds)], model: hybrid, slots: oneSlot}
 
 	// Ollama 0.40 gives a hybrid model one slot, whatever its setting says.
 	if d.chance(0.5) {
 		s.model = sliding
 		s.model.renderer = oneOf(d, "gemma4-small", "gemma4-large")
-		s.slots = oneOf(d, 1, 1, 2, 4)
+		s.slots.count = oneOf(d, 1, 1, 2, 4)
 	}
 
 	if s.model == hybrid && s.kind.name == agents.name && d.chance(0.4) {
@@ -66,11 +66,14 @@ func drawSetup(seed int) setup {
 	s.isChinese = d.chance(0.2)
 	s.restarts = oneOf(d, 0, 0, 0, 0.1)
 	s.unloads = oneOf(d, 0, 0, 0, 0, 0.1)
+	if d.chance(0.5) {
+		s.slots = gpuSlots
+	}
 	return s
 }
 
 func (s setup) String() string {
-	text := fmt.Sprintf("seed %d: %s, %s, %d slots, %d API keys", s.seed, s.kind.name, s.model.renderer, s.slots, s.users)
+	text := fmt.Sprintf("seed %d: %s, %s, %s slots, %d API keys", s.seed, s.kind.name, s.model.renderer, s.slots, s.users)
 	if s.model.batch > 0 {
 		text += fmt.Sprint(", a batch of ", s.model.batch)
 	}

@@ -64,7 +64,7 @@ func TestAnEngineThatFailsTheExtraRequestStillServesTheClient(t *testing.T) {
 	needPrograms(t)
 	t.Parallel()
 
-	o := borrowOllama(t, hybrid, 1)
+	o := borrowOllama(t, hybrid, oneSlot)
 	bodies, want := branchingRequests(t, o)
 	var failures atomic.Int32
 	n := startNode(t, "pc", intercept(t, o, func(w http.ResponseWriter, _ *http.Request, _ http.Handler) {
@@ -83,7 +83,7 @@ func TestAnEngineThatIsKilledDuringTheExtraRequestCausesAFailover(t *testing.T) 
 	needPrograms(t)
 	t.Parallel()
 
-	ollamas := map[string]*ollama{"a": borrowOllama(t, hybrid, 1), "b": borrowOllama(t, hybrid, 1)}
+	ollamas := map[string]*ollama{"a": borrowOllama(t, hybrid, oneSlot), "b": borrowOllama(t, hybrid, oneSlot)}
 	bodies, want := branchingRequests(t, ollamas["a"])
 
 	// The scheduler chooses the engine, so the first that gets an extra request dies.

@@ -23,8 +23,8 @@ func BenchmarkFirstToken(b *testing.B) {
 		b.Run(fmt.Sprint("width=", width), func(b *testing.B) {
 			m := hybrid
 			m.weights = tinymodel.ChatSpec{Family: tinymodel.Qwen35, Width: width}
-			aloneURL := borrowOllama(b, m, 1).url()
-			nodeURL := startNode(b, "pc", borrowOllama(b, m, 1).url()).url()
+			aloneURL := borrowOllama(b, m, oneSlot).url()
+			nodeURL := startNode(b, "pc", borrowOllama(b, m, oneSlot).url()).url()
 			next := shortQuestions(dice{rand.New(rand.NewPCG(1, 1))}, conversation{route: chatRoute, streams: true, limit: 8}, 3000)
 
 			var alone, ours []time.Duration

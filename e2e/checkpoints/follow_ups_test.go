@@ -47,11 +47,14 @@ func TestFromTheSecondFollowUpOnOnlyTheLastResponseIsProcessed(t *testing.T) {
 
 	// Dense models need no checkpoints, but their templates drop the thinking too.
 	dense := model{weights: tinymodel.ChatSpec{Layers: 2}, renderer: hybrid.renderer, parser: hybrid.parser}
-	for name, m := range map[string]model{"hybrid": hybrid, "sliding": sliding, "dense": dense} {
+	for name, row := range map[string]struct {
+		model
+		slots
+	}{"hybrid": {hybrid, gpuSlots}, "sliding": {sliding, gpuSlots}, "dense": {dense, oneSlot}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			const taskTokens = 2000
-			o, alone := borrowOllama(t, m, 1), borrowOllama(t, m, 1)
+			o, alone := borrowOllama(t, row.model, row.slots), borrowOllama(t, row.model, row.slots)
 			n := startNode(t, "pc", o.url())
 			d := dice{rand.New(rand.NewPCG(1, 1))}
 
@@ -112,7 +115,7 @@ func TestAFollowUpInterruptsThePauseAndGetsTheSameResponse(t *testing.T) {
 	needPrograms(t)
 	t.Parallel()
 
-	o := borrowOllama(t, hybrid, 1)
+	o := borrowOllama(t, hybrid, oneSlot)
 	n := startNode(t, "pc", o.url())
 	c := pausedSession(t, o, n, dice{rand.New(rand.NewPCG(1, 1))}, 10000).followUp()
 	got := post(t, n.url()+c.route, "", encode(c.body()))
@@ -132,7 +135,7 @@ func TestEveryFirstTokenAllowsCheckpoints(t *testing.T) {
 		t.Run(renderer, func(t *testing.T) {
 			t.Parallel()
 			m := model{weights: tinymodel.ChatSpec{Family: tinymodel.Hybrid, Layers: 2}, renderer: renderer, parser: renderer}
-			o := borrowOllama(t, m, 1)
+			o := borrowOllama(t, m, oneSlot)
 			next := longTexts(dice{rand.New(rand.NewPCG(1, 1))}, conversation{route: chatRoute, limit: 2})
 			checkHabit(t, o, startNode(t, "pc", o.url()), "a long text", next)
 		})
@@ -147,7 +150,7 @@ func TestABranchIsFoundInALaterSystemMessage(t *testing.T) {
 
 	m := hybrid
 	m.renderer = qwen38
-	o := borrowOllama(t, m, 1)
+	o := borrowOllama(t, m, oneSlot)
 	d := dice{rand.New(rand.NewPCG(1, 1))}
 	c := conversation{route: messagesRoute, system: d.english(800), limit: 2}
 	environment := d.english(800)
@@ -163,7 +166,7 @@ func TestABranchIsFoundInALaterSystemMessage(t *testing.T) {
 func BenchmarkFollowUp(b *testing.B) {
 	const gate = 0.25
 	needPrograms(b)
-	alone, o := borrowOllama(b, hybrid, 1), borrowOllama(b, hybrid, 1)
+	alone, o := borrowOllama(b, hybrid, gpuSlots), borrowOllama(b, hybrid, gpuSlots)
 	n := startNode(b, "pc", o.url())
 	d := dice{rand.New(rand.NewPCG(1, 1))}
 
@@ -197,7 +200,7 @@ func BenchmarkInterruption(b *testing.B) {
 	needPrograms(b)
 	m := hybrid
 	m.weights.Width, m.batch = 256, batch
-	o := borrowOllama(b, m, 1)
+	o := borrowOllama(b, m, oneSlot)
 	n := startNode(b, "pc", o.url())
 	d := dice{rand.New(rand.NewPCG(1, 1))}
 	short := conversation{route: chatRoute, streams: true, limit: 2}

@@ -121,15 +121,25 @@ func (c conversation) body() object {
 	return given(body)
 }
 
+// toolSchemas have the shapes of coding agents' tools: one with plain parameters, a list of records, and one with alternatives.
+var toolSchemas = []string{
+	`{"$schema":"https://json-schema.org/draft/2020-12/schema","type":"object","additionalProperties":false,"required":["text"],
+	"properties":{"text":{"type":"string","minLength":1},"limit":{"type":"integer","exclusiveMinimum":0,"maximum":9007199254740991}}}`,
+	`{"type":"object","additionalProperties":false,"properties":{"steps":{"type":"array","minItems":1,"items":
+	{"type":"object","additionalProperties":false,"required":["state"],"properties":{"state":{"type":"string","enum":["open","done"]}}}}}}`,
+	`{"type":"object","properties":{"url":{"type":["string","null"],"format":"uri"},"all":{"type":"boolean","default":false},
+	"mode":{"anyOf":[{"const":"raw"},{"type":"object","propertyNames":{"type":"string"},"additionalProperties":{}}]}}}`,
+}
+
 func (c conversation) toolList() (tools []object) {
-	schema := object{"type": "object", "properties": object{"text": object{"type": "string"}}}
 	for i, description := range c.tools {
+		schema := json.RawMessage(toolSchemas[i%len(toolSchemas)])
 		function := object{"name": fmt.Sprint("tool", i), "description": description}
 		switch c.route {
 		case messagesRoute:
 			function["input_schema"] = schema
 		case responsesRoute:
-			maps.Copy(function, object{"type": "function", "parameters": schema})
+			maps.Copy(function, object{"type": "function", "strict": false, "parameters": schema})
 		default:
 			function["parameters"] = schema
 			function = object{"type": "function", "function": function}

@@ -16,7 +16,7 @@ func TestAResponseDependsOnThePromptBeforeTheBranch(t *testing.T) {
 	for _, m := range []model{hybrid, sliding} {
 		t.Run(m.parser, func(t *testing.T) {
 			t.Parallel()
-			o := borrowOllama(t, m, 1)
+			o := borrowOllama(t, m, oneSlot)
 			d := dice{rand.New(rand.NewPCG(1, 1))}
 			rest := d.english(600)
 

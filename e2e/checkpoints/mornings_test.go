@@ -1,6 +1,7 @@
 package checkpoints
 
 import (
+	"cmp"
 	"encoding/json"
 	"flag"
 	"fmt"
@@ -19,7 +20,7 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/tinymodel"
 )
 
-var morningNames = flag.String("mornings", "", "play the mornings whose names, such as codex/hybrid, match this regular expression")
+var morningNames = flag.String("mornings", "", "play the mornings whose names, such as codex/hybrid/4-shared, match this regular expression")
 
 const (
 	morningsFile = "../../../shared/data/agent-mornings.json"
@@ -33,7 +34,8 @@ const (
 
 // agentClient is how a coding agent lays out its prompts. The sizes are in bytes.
 type agentClient struct {
-	name  string // as in morningsFile
+	name  string
+	sizes string // the name in morningsFile, if that is another one
 	route string
 	// environment is a system message behind a first task, and lateNotice one behind a sub-agent's first tool result.
 	environment, lateNotice int
@@ -45,6 +47,7 @@ var (
 		claudeCode,
 		{name: "opencode", route: chatCompletionsRoute},
 		{name: "codex", route: responsesRoute},
+		{name: "native", sizes: "opencode", route: chatRoute},
 	}
 
 	scaledModels = map[string]model{
@@ -71,24 +74,34 @@ func TestMornings(t *testing.T) {
 	must(t, json.Unmarshal(data, &sizes))
 	needPrograms(t)
 
-	mornings := []*morning{{name: "claude/qwen3.8", client: claudeCode, model: scaled(tinymodel.Qwen35, qwen38, "qwen3.5"), isExtra: true}}
-	for _, client := range agentClients {
-		for _, name := range slices.Sorted(maps.Keys(scaledModels)) {
-			mornings = append(mornings, &morning{name: client.name + "/" + name, client: client, model: scaledModels[name]})
-		}
-	}
 	wanted := regexp.MustCompile(*morningNames)
-	mornings = slices.DeleteFunc(mornings, func(m *morning) bool { return !wanted.MatchString(m.name) })
+	mornings := slices.DeleteFunc(allMornings(), func(m *morning) bool { return !wanted.MatchString(m.name) })
 	t.Cleanup(func() { printMornings(mornings) })
 
 	for _, m := range mornings {
 		t.Run(m.name, func(t *testing.T) {
 			t.Parallel()
-			m.write(sizes[m.client.name])
+			m.write(sizes[cmp.Or(m.client.sizes, m.client.name)])
 			m.measure(t)
 			m.check(t)
 		})
 	}
+}
+
+func allMornings() (all []*morning) {
+	for _, s := range []slots{oneSlot, gpuSlots} {
+		add := func(client agentClient, name string, m model) {
+			all = append(all, &morning{name: fmt.Sprintf("%s/%s/%s", client.name, name, s), client: client, model: m, slots: s})
+		}
+
+		add(claudeCode, qwen38, scaled(tinymodel.Qwen35, qwen38, "qwen3.5"))
+		for _, client := range agentClients {
+			for _, name := range slices.Sorted(maps.Keys(scaledModels)) {
+				add(client, name, scaledModels[name])
+			}
+		}
+	}
+	return all
 }
 
 // requestSize is an entry of morningsFile.
@@ -106,10 +119,10 @@ func (r requestSize) isSubAgents() bool { return r.Who != "main" && r.Who != "si
 
 // morning is an agent's morning with a model, and the results of its plays.
 type morning struct {
-	name    string
-	client  agentClient
-	model   model
-	isExtra bool // it does not count in the mean
+	name   string
+	client agentClient
+	model  model
+	slots  slots
 
 	requests    []morningRequest
 	alone, ours morningResult
@@ -161,8 +174,8 @@ func (m *morning) newProgram(d dice, toolBytes, systemBytes int) conversation {
 	c := conversation{route: m.client.route, system: d.bytes(systemBytes), streams: true, limit: 4}
 	c.offersSearch = true
 	c.thinks = m.model.weights.Family != tinymodel.Dense
-	for range toolBytes / bytesPerTool {
-		c.tools = append(c.tools, d.bytes(bytesPerTool))
+	for i := range toolBytes / bytesPerTool {
+		c.tools = append(c.tools, d.bytes(bytesPerTool-len(toolSchemas[i%len(toolSchemas)])))
 	}
 	return c
 }
@@ -193,7 +206,7 @@ func (d dice) bytes(size int) string {
 }
 
 func (m *morning) measure(t *testing.T) {
-	o := borrowOllama(t, m.model, 1)
+	o := borrowOllama(t, m.model, m.slots)
 	recorded(t, o, strings.ReplaceAll(m.name, "/", "-"), &m.alone, func() {
 		m.alone = m.play(t, o, o.url(), func() work { return work{} })
 		var seen floor
@@ -294,7 +307,7 @@ func (m *morning) check(t *testing.T) {
 			continue
 		}
 		if o == nil {
-			o = borrowOllama(t, m.model, 1)
+			o = borrowOllama(t, m.model, oneSlot)
 		}
 		s.NativeRoute, s.WithLogprobs = withLogprobs(r.conversation)
 		if err := s.checkDifference(t, o); err != nil {
@@ -304,11 +317,11 @@ func (m *morning) check(t *testing.T) {
 }
 
 func printMornings(mornings []*morning) {
-	const row = "%-17s %7v %7v %7v %7v %10v %16v %16v\n"
+	const row = "%-26s %7v %7v %7v %7v %10v %16v %16v\n"
 	fmt.Printf("Prompt tokens in a morning, and where Ollama alone is 1.00:\n"+row,
 		"", "alone", "node", "floor", "waited", "processed", "follow-ups", "sub-agents")
 
-	var logs []float64
+	logs := map[slots][]float64{}
 	for _, m := range mornings {
 		if m.ours.Waited == 0 {
 			continue
@@ -316,14 +329,18 @@ func printMornings(mornings []*morning) {
 		ratio := func(tokens int) string { return fmt.Sprintf("%.2f", m.ratio(tokens)) }
 		fmt.Printf(row, m.name, m.alone.Waited, m.ours.Waited, ratio(m.alone.Floor), ratio(m.ours.Waited), ratio(m.ours.Waited+m.ours.Paused),
 			fmt.Sprint(m.ours.FollowUps, "/", m.alone.FollowUps), fmt.Sprint(m.ours.SubAgents, "/", m.alone.SubAgents))
-		if !m.isExtra {
-			logs = append(logs, math.Log(m.ratio(m.ours.Waited)))
+
+		// The second hybrid model would count twice in the mean.
+		if m.model.renderer != qwen38 {
+			logs[m.slots] = append(logs[m.slots], math.Log(m.ratio(m.ours.Waited)))
 		}
 	}
 
-	sum := 0.0
-	for _, value := range logs {
-		sum += value
+	for s, values := range logs {
+		sum := 0.0
+		for _, value := range values {
+			sum += value
+		}
+		fmt.Printf("Waited for in %d mornings with %s slots, as a geometric mean: %.3f\n", len(values), s, math.Exp(sum/float64(len(values))))
 	}
-	fmt.Printf("Waited for in %d mornings, measured as a geometric mean: %.3f\n", len(logs), math.Exp(sum/float64(len(logs))))
 }

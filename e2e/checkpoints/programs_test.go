@@ -17,6 +17,7 @@ import (
 	"sync/atomic"
 	"syscall"
 	"testing"
+	"testing/fstest"
 	"time"
 
 	"github.com/tidwall/gjson"
@@ -210,9 +211,48 @@ type ollama struct {
 
 // settings are those of an Ollama's environment that differ between tests.
 type settings struct {
-	slots, contextLength int
-	cacheRAM             int // in MiB
+	slots
+	contextLength int
+	cacheRAM      int // in MiB
 }
+
+// slots are those of a model's runner.
+type slots struct {
+	count      int
+	shareCache bool
+}
+
+var (
+	oneSlot = slots{count: 1}
+	// gpuSlots are what Ollama gives a model on a GPU.
+	gpuSlots = slots{count: 4, shareCache: true}
+)
+
+func (s slots) String() string {
+	if s.shareCache {
+		return fmt.Sprint(s.count, "-shared")
+	}
+	return fmt.Sprint(s.count)
+}
+
+// sharingOllama returns a copy of Ollama whose runners get --kv-unified, as they do on a GPU. LLAMA_ARG_KV_UNIFIED would have the same
+// effect on llama.cpp, but a node reads only the command line.
+var sharingOllama = sync.OnceValues(func() (string, error) {
+	program, err := os.ReadFile(ollamaProgram())
+	if err != nil {
+		return "", err
+	}
+
+	const server = "lib/ollama/llama-server"
+	script := fmt.Sprintf("#!/bin/sh\nexec %q \"$@\" --kv-unified\n", filepath.Join(os.Getenv("OLLAMAMAX_ENGINE"), server))
+	root := filepath.Join(scratch, "sharing")
+	files := fstest.MapFS{"bin/ollama": {Data: program, Mode: 0o755}, server: {Data: []byte(script), Mode: 0o755}}
+
+	// A process that another test starts meanwhile would keep the files open for writing, and so from being run.
+	syscall.ForkLock.RLock()
+	defer syscall.ForkLock.RUnlock()
+	return filepath.Join(root, "bin", "ollama"), os.CopyFS(root, files)
+})
 
 // idle has the Ollamas that no test is using.
 var idle = struct {
@@ -221,8 +261,8 @@ var idle = struct {
 }{ollamas: map[settings][]*ollama{}}
 
 // borrowOllama returns an Ollama that has the model and has not loaded it. Later tests use it again, which saves its start.
-func borrowOllama(t testing.TB, m model, slots int) *ollama {
-	wanted := settings{slots: slots, contextLength: contextLength, cacheRAM: defaultCacheRAM}
+func borrowOllama(t testing.TB, m model, s slots) *ollama {
+	wanted := settings{slots: s, contextLength: contextLength, cacheRAM: defaultCacheRAM}
 	if m.weights.Scaled {
 		wanted.contextLength = agentsContextLength
 		wanted.cacheRAM = tinymodel.ScaledCacheRAM[m.weights.Family]
@@ -237,9 +277,9 @@ func borrowOllama(t testing.TB, m model, slots int) *ollama {
 	if o.running == nil {
 		env := []string{
 			"OLLAMA_HOST=" + o.address(), "OLLAMA_KEEP_ALIVE=1h", fmt.Sprint("LLAMA_ARG_CACHE_RAM=", o.cacheRAM),
-			fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", o.contextLength), fmt.Sprint("OLLAMA_NUM_PARALLEL=", slots),
+			fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", o.contextLength), fmt.Sprint("OLLAMA_NUM_PARALLEL=", s.count),
 		}
-		o.start(t, "/api/tags", env, ollamaProgram(), "serve")
+		o.start(t, "/api/tags", env, o.program(t), "serve")
 	} else {
 		o.unload(t)
 	}
@@ -248,6 +288,15 @@ func borrowOllama(t testing.TB, m model, slots int) *ollama {
 	must(t, os.Truncate(o.logFile(), 0))
 	o.counted = 0
 	return o
+}
+
+func (o *ollama) program(t testing.TB) string {
+	if !o.shareCache {
+		return ollamaProgram()
+	}
+	path, err := sharingOllama()
+	must(t, err)
+	return path
 }
 
 func takeIdleOllama(wanted settings) *ollama {
