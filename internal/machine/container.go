@@ -3,6 +3,7 @@ package machine
 import (
 	"context"
 	"path"
+	"slices"
 	"strings"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
@@ -26,14 +27,8 @@ func (s System) engineLimit(e Engine) (limit cluster.Memory) {
 		return s.limitOf(s.readText("proc/self/cgroup"))
 	}
 
-	// Ollama is the kind of engine that stores its models. The limit of its process says nothing about other kinds.
-	found := false
-	for _, dir := range s.glob("proc/[1-9]*") {
-		if !e.Can().Stores || !s.isOllamaServer(dir) {
-			continue
-		}
-
-		found = true
+	servers := s.serversOf(e)
+	for _, dir := range servers {
 		serverLimit := s.limitOf(s.readText(dir, "cgroup"))
 		if serverLimit.Total == 0 {
 			return cluster.Memory{}
@@ -44,10 +39,61 @@ func (s System) engineLimit(e Engine) (limit cluster.Memory) {
 	}
 
 	// Inside a container, the root group is the container's own.
-	if own := s.limitOf(""); !found && own.Total >= minSharedLimit {
+	if own := s.limitOf(""); len(servers) == 0 && own.Total >= minSharedLimit {
 		return own
 	}
 	return limit
+}
+
+// withoutHostsGPUs returns the GPUs that the engine can open. In a container, /sys lists all GPUs of
+// the host, but /dev has files only for those that the container has been given.
+//
+// Only a file's existence counts, because the engine's user may have other permissions than the node's.
+func (s System) withoutHostsGPUs(gpus []gpu, e Engine) []gpu {
+	isHosts := func(g gpu) bool { return g.device != "" && !isGone(g) && len(s.glob(g.device)) == 0 }
+	if !slices.ContainsFunc(gpus, isHosts) || !s.sharesDevices(e) {
+		return gpus
+	}
+	return slices.DeleteFunc(slices.Clone(gpus), isHosts)
+}
+
+// sharesDevices reports whether the engine is known to have the same /dev as this program. It has
+// another one in a container of its own, or if either runs under systemd's PrivateDevices.
+func (s System) sharesDevices(e Engine) bool {
+	if e.Ours {
+		return true
+	}
+
+	// Unlike a process's root folder, its list of mounts can be read by other users.
+	own := devMount(s.readText("proc/self/mountinfo"))
+	differs := func(dir string) bool { return devMount(s.readText(dir, "mountinfo")) != own }
+	servers := s.serversOf(e)
+	return own != "" && len(servers) > 0 && !slices.ContainsFunc(servers, differs)
+}
+
+// devMount returns the number of the file system at /dev, such as "0:5", from the text of
+// /proc/PID/mountinfo. It returns "" if there is none.
+func devMount(mounts string) (number string) {
+	const (
+		numberField = 2
+		folderField = 4
+	)
+	for line := range strings.Lines(mounts) {
+		// A later mount covers an earlier one.
+		if fields := strings.Fields(line); len(fields) > folderField && fields[folderField] == "/dev" {
+			number = fields[numberField]
+		}
+	}
+	return number
+}
+
+// serversOf returns the folders in /proc of the processes that may be the engine. Only Ollama, which
+// is the kind of engine that stores its models, can be recognized.
+func (s System) serversOf(e Engine) []string {
+	if !e.Can().Stores {
+		return nil
+	}
+	return slices.DeleteFunc(s.glob("proc/[1-9]*"), func(dir string) bool { return !s.isOllamaServer(dir) })
 }
 
 // isOllamaServer reports whether a folder of /proc belongs to a process of "ollama serve".

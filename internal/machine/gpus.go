@@ -12,7 +12,8 @@ const maxHeat = 150 // degrees; a higher figure is a sensor's error
 // gpu is an accelerator as the system reports it. Its Use says whether engines usually use a GPU of this kind.
 type gpu struct {
 	cluster.Accelerator
-	id string // stable between measurements
+	id     string // stable between measurements
+	device string // the file in /dev without which no program can use it; "" if unknown
 }
 
 // gpus lists the accelerators without asking nvidia-smi. It wakes none of them.

@@ -180,7 +180,7 @@ func (m *Meter) Busiest(ctx context.Context) (percent int, known bool) {
 	m.runSMIAndWait(ctx)
 
 	s := m.deps.System
-	listed := s.gpus(ctx, s.Memory(ctx))
+	listed := s.withoutHostsGPUs(s.gpus(ctx, s.Memory(ctx)), m.deps.Engine())
 	for _, g := range m.nvidia.mergeInto(listed) {
 		if g.Busy != nil {
 			percent = max(percent, *g.Busy)
@@ -257,7 +257,7 @@ func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
 	// A GPU that has vanished stays in the list, marked as gone.
 	m.listed = withMissing(m.deps.System.gpus(ctx, ram), m.listed, reasonGone)
 	reading := m.beginReading(engine)
-	gpus := m.nvidia.mergeInto(m.listed)
+	gpus := m.nvidia.mergeInto(m.deps.System.withoutHostsGPUs(m.listed, engine))
 	for _, g := range gpus {
 		if g.Maker == cluster.NVIDIA || g.Maker == cluster.AMD {
 			now.GPUs = append(now.GPUs, g.Maker)

@@ -151,17 +151,19 @@ func anonymous(e Engine) Engine {
 }
 
 // withoutProcesses removes the files of all processes but Ollama's servers, and hides their arguments. Command lines are private:
-// that of `ollama run` may contain a prompt.
+// that of `ollama run` may contain a prompt. So are the paths of mounts.
 func withoutProcesses(files map[string]string) map[string]string {
 	kept := maps.Clone(files)
 	for name := range files {
-		if !strings.HasPrefix(name, "proc/") {
+		if !strings.HasPrefix(name, "proc/") || strings.HasPrefix(name, "proc/driver/") {
 			continue
 		}
 
 		// A measurement reads the file "cgroup" only of servers.
 		_, isServer := files[path.Dir(name)+"/cgroup"]
 		switch {
+		case path.Base(name) == "mountinfo":
+			kept[name] = "0 0 " + devMount(files[name]) + " / /dev"
 		case !isServer:
 			delete(kept, name)
 		case path.Base(name) == "cmdline":

@@ -43,6 +43,7 @@ func (s System) linuxGPUs(ram cluster.Memory) (gpus []gpu) {
 			id:     path.Base(dir),
 			Use:    cluster.Expected,
 			Asleep: s.asleep(dir),
+			device: s.renderNode(dir),
 		}
 		uevent := s.readText(dir, "uevent")
 		driver := valueAfter(uevent, "DRIVER=")
@@ -50,6 +51,7 @@ func (s System) linuxGPUs(ram cluster.Memory) (gpus []gpu) {
 		switch s.readText(dir, "vendor") {
 		case vendorNVIDIA:
 			g.Maker = cluster.NVIDIA
+			g.device = s.nvidiaDevice()
 			if uevent != "" && driver != "nvidia" {
 				g.Use = cluster.Unused
 				g.fail(cluster.Reason{Cause: cluster.CauseNoDriver, Text: "the NVIDIA driver is not loaded for this GPU"})
@@ -92,6 +94,7 @@ func (s System) amdGPU(dir string, ram cluster.Memory) gpu {
 		id:     cmp.Or(pciAddress, dir),
 		Maker:  cluster.AMD,
 		Asleep: s.asleep(dir),
+		device: s.renderNode(dir),
 	}
 	vram := s.amdMemory(dir, "vram")
 	gtt := s.amdMemory(dir, "gtt")
@@ -145,6 +148,24 @@ func (s System) readHeat(g *gpu, dir string) {
 	if millidegrees := s.readNumber(sensors[0]); millidegrees > 0 {
 		g.Heat = optionalInt(millidegrees/1000, maxHeat)
 	}
+}
+
+// renderNode returns the device file of the GPU in a folder of /sys, or "" if its driver has none.
+func (s System) renderNode(dir string) string {
+	nodes := s.glob(dir, "drm/renderD*")
+	if len(nodes) == 0 {
+		return ""
+	}
+	return "dev/dri/" + path.Base(nodes[0])
+}
+
+// nvidiaDevice returns the device file that all of NVIDIA's GPUs need, or "" without their driver. A
+// container that has it may get only some of the GPUs, and nvidia-smi then lists only those.
+func (s System) nvidiaDevice() string {
+	if len(s.glob("proc/driver/nvidia/version")) == 0 {
+		return ""
+	}
+	return "dev/nvidiactl"
 }
 
 func (s System) asleep(dir string) bool {

@@ -133,6 +133,9 @@ func (c *Computer) Hold(models ...cluster.Model) *Computer {
 // EngineElsewhere puts the engine on another host.
 func (c *Computer) EngineElsewhere() *Computer { return c.change(func() { c.engine.Elsewhere = true }) }
 
+// OwnEngine makes the engine one that the node has started.
+func (c *Computer) OwnEngine() *Computer { return c.change(func() { c.engine.Ours = true }) }
+
 // Install adds or replaces a program.
 func (c *Computer) Install(name string, p Program) *Computer {
 	return c.change(func() { c.programs[name] = p })
@@ -170,7 +173,7 @@ func (c *Computer) LoseGPUs() *Computer {
 		c.adapters = nil
 		c.files = maps.Clone(c.files)
 		maps.DeleteFunc(c.files, func(name string, _ *fstest.MapFile) bool {
-			return strings.HasPrefix(name, "sys/bus/pci/") || strings.HasPrefix(name, "sys/class/drm/")
+			return strings.HasPrefix(name, "sys/bus/pci/") || strings.HasPrefix(name, "sys/class/drm/") || strings.HasPrefix(name, "dev/")
 		})
 	})
 }
