@@ -62,7 +62,7 @@ func (r *Request) readPrompt(name string, value rawjson.Value) {
 			r.Prompt.LongestInput = len(longestInput(value))
 		}
 	case "images":
-		r.Prompt.Images += countElements(value)
+		r.Prompt.Images += countElements(value, maxImages)
 		return
 	case "suffix", "template", "context":
 		// Ollama's own client sends these fields even if they are empty.
@@ -89,12 +89,10 @@ func (r *Request) readPrompt(name string, value rawjson.Value) {
 func (p *PromptSize) addPairs(name string, value rawjson.Value) {
 	switch name {
 	case "documents", "texts", "text_2":
-		for range value.Elements {
-			p.Documents++
-		}
+		p.Documents = max(p.Documents, countElements(value, maxDocuments))
 	case "query", "instruction", "queries", "text_1":
 		// A list of several queries has one for each document.
-		if countElements(value) <= 1 {
+		if countElements(value, 2) <= 1 {
 			p.QueryBytes += len(value)
 		}
 	}
@@ -107,44 +105,82 @@ func imagesIn(messages rawjson.Value) (images, size int) {
 		return 0, 0
 	}
 
-	count := func(part rawjson.Value) {
-		source := part.Get("source")
-		switch string(source.Get("type")) {
-		case "", `"text"`, `"content"`:
-			// The source of a search result or of a text document is not an image.
-			source = nil
-		}
-		if n := len(part.Get("image_url")) + len(source) + len(part.Get("input_audio")); n > 0 {
+	add := func(part content) {
+		if n := part.imageBytes(); n > 0 {
 			images++
 			size += n
 		}
 	}
 
-	for message := range messages.Elements {
-		list := message.Get("images")
-		images += countElements(list)
-		size += len(list)
+	// The result of a tool is nested in the content on /v1/messages, and is the output on /v1/responses.
+	for element := range messages.Elements {
+		message := readContent(element)
+		images += countElements(message.images, maxImages)
+		size += len(message.images)
 
-		// The result of a tool is nested in the content on /v1/messages, and is the output on /v1/responses.
-		for part := range message.Get("content").Elements {
-			count(part)
-			for inner := range part.Get("content").Elements {
-				count(inner)
+		for element := range message.content.Elements {
+			part := readContent(element)
+			add(part)
+			for inner := range part.content.Elements {
+				add(readContent(inner))
 			}
 		}
-		for part := range message.Get("output").Elements {
-			count(part)
+		for part := range message.output.Elements {
+			add(readContent(part))
 		}
 	}
 	return images, size
 }
 
-// countElements returns the length of a list of images. It stops counting at a number that fits into no context window.
-func countElements(list rawjson.Value) (n int) {
-	const maxImages = 1 << 10
+// content has the members of a message, or of a part of one, that may hold images.
+type content struct {
+	images, content, output      rawjson.Value
+	imageURL, source, inputAudio rawjson.Value
+}
+
+// readContent reads an object in one pass, because a search for each member would read all of it again.
+func readContent(object rawjson.Value) (c content) {
+	for key, value := range object.Members {
+		switch {
+		case key.Matches("content"):
+			c.content = value
+		case key.Matches("images"):
+			c.images = value
+		case key.Matches("output"):
+			c.output = value
+		case key.Matches("image_url"):
+			c.imageURL = value
+		case key.Matches("source"):
+			c.source = value
+		case key.Matches("input_audio"):
+			c.inputAudio = value
+		}
+	}
+	return c
+}
+
+// imageBytes returns the size of a part that is an image, and 0 for any other.
+func (c *content) imageBytes() int {
+	size := len(c.imageURL) + len(c.inputAudio)
+	switch string(c.source.Get("type")) {
+	case "", `"text"`, `"content"`:
+		// The source of a search result or of a text document is not an image.
+		return size
+	}
+	return size + len(c.source)
+}
+
+// Lists are counted only up to these lengths, which no engine takes in one request.
+const (
+	maxImages    = 1 << 10
+	maxDocuments = 1 << 16
+)
+
+// countElements returns the length of a list, or limit if that is less.
+func countElements(list rawjson.Value, limit int) (n int) {
 	for range list.Elements {
 		n++
-		if n == maxImages {
+		if n == limit {
 			break
 		}
 	}

@@ -35,6 +35,10 @@ func (g *Gateway) mustBeRerankable(req *request) error {
 	if !req.isEmulated(v) {
 		return nil
 	}
+	// A huge list is refused without reading the body again.
+	if req.fields.Prompt.Documents > rerank.MaxDocuments {
+		return badRequest(rerank.ErrTooManyDocuments.Error())
+	}
 	if _, err := rerank.Read(req.Path, req.text); err != nil {
 		return badRequest(err.Error())
 	}

@@ -15,6 +15,9 @@ import (
 // MaxDocuments is the most documents of one request.
 const MaxDocuments = 1000
 
+// ErrTooManyDocuments refuses a request with more than MaxDocuments.
+var ErrTooManyDocuments = fmt.Errorf("a request may have at most %d documents: send them in several requests", MaxDocuments)
+
 // Request is a request in the format of Cohere and Jina, or in that of Text Embeddings Inference (TEI). Its texts are JSON strings in the
 // memory of the body.
 type Request struct {
@@ -37,8 +40,14 @@ func Read(route string, text []byte) (*Request, error) {
 	if err != nil || !body.IsObject() {
 		return nil, errors.New("the request must be a JSON object with a model, a query and documents")
 	}
+
+	// The members are collected in one pass, because each search would read all documents again.
+	members := map[string]rawjson.Value{}
+	for key, value := range body.Members {
+		members[key.Name()] = value
+	}
 	given := func(name string) rawjson.Value {
-		if value := body.Get(name); !value.IsNull() {
+		if value := members[name]; !value.IsNull() {
 			return value
 		}
 		return nil
@@ -77,7 +86,7 @@ func (r *Request) readDocuments(list rawjson.Value) error {
 
 	for document := range list.Elements {
 		if len(r.Documents) == MaxDocuments {
-			return fmt.Errorf("a request may have at most %d documents: send them in several requests", MaxDocuments)
+			return ErrTooManyDocuments
 		}
 		if document.IsObject() {
 			document = document.Get("text")

@@ -33,6 +33,14 @@ func valueAt(text []byte, i int) (v Value, depth int) {
 
 // stringEnd returns the index after the string that begins at i. If the string has no end, the index lies beyond the text.
 func stringEnd(text []byte, i int) int {
+	// Keys and the elements of huge lists are short, and a loop finds their end sooner than IndexByte.
+	const shortString = 16
+	for last := min(i+shortString, len(text)-1); i < last && text[i+1] != '\\'; i++ {
+		if text[i+1] == '"' {
+			return i + 2
+		}
+	}
+
 	for {
 		distance := bytes.IndexByte(text[i+1:], '"')
 		if distance < 0 {
