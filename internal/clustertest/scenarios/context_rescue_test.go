@@ -402,6 +402,26 @@ func TestAModelThatARescueHasShrunkIsRescuedInItsTurn(t *testing.T) {
 	}
 }
 
+func TestAGuestsShrunkModelEndsNobodysKeepAlive(t *testing.T) {
+	for _, keepAlive := range []string{"24h", "-1s"} {
+		t.Run(keepAlive, func(t *testing.T) {
+			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
+				a := startCrowded(t, c)
+				expect(t, 200, a.Ask("POST", "/api/generate", fmt.Sprintf(`{"model":"m","keep_alive":%q}`, keepAlive)))
+				nativeChat.expectWhole(t, a, a, 20_000)
+
+				long := strings.Replace(nativeChat.bodyOf(40_000), `"m"`, `"title"`, 1)
+				if status, body := withKey(t, a, "ann", "user").call("POST", "/api/chat", long); status != 200 {
+					t.Errorf("got status %d and %.200s, want a response", status, body)
+				}
+				time.Sleep(time.Hour)
+				expectLoads(t, a, rescued+" title")
+				expectInMemory(t, a, "m", true)
+			})
+		})
+	}
+}
+
 // The stop must not be taken for OLLAMA_KEEP_ALIVE=0, with which no prompt is counted.
 func TestAStopDuringTheFirstRequestLeavesLaterPromptsChecked(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {

@@ -19,7 +19,7 @@ import (
 //  1. Small idle models with large windows are loaded again with smallWindow, so that Ollama fits the prompt's model into the rest. Their
 //     next request reloads them within the room that they then have, and so evicts nothing.
 //  2. If that is not enough, the idle models are unloaded. A pinned one goes only for a model that would have had the memory without a
-//     node, which is a paused job's model or one that step 1 has shrunk. It is loaded again afterwards.
+//     node, which is a paused job's model or one that step 1 has shrunk. It is loaded again afterwards. It never goes for a guest.
 
 const (
 	// smallWindow is what a small model keeps. Ollama would reload it at once for a request with tools if it had less.
@@ -184,12 +184,20 @@ func (v *visit) unloadable() []cluster.Loaded {
 		key := keyIn(v.target, l)
 		held, _ := v.target.Model(cluster.CanonicalModel(l.Name))
 		isUnloadedByName := key == keyOf(held) && runsHere(l.Name, held)
-		pinHolds := v.e.state.IsPinned(key) && v.Detour != cluster.ResumesJob
-		// A guest ends no keep-alive that is longer than Ollama's default.
-		isKept := pinHolds || (v.Guest != "" && KeepAliveOf(l, time.Now()) != 0)
-		mustStay := isKept && key != v.e.runnerOf(keyOf(v.held)).room.shrunkFor
-		return key == keyOf(v.held) || mustStay || !isUnloadedByName
+		return key == keyOf(v.held) || v.mustSpare(key, l) || !isUnloadedByName
 	})
+}
+
+// mustSpare reports whether a model's keep-alive protects it from the rescue. The caller holds the lock.
+func (v *visit) mustSpare(key string, l cluster.Loaded) bool {
+	isPinned := v.e.state.IsPinned(key)
+	if v.Guest != "" {
+		// A guest ends no keep-alive that is longer than Ollama's default.
+		return isPinned || KeepAliveOf(l, time.Now()) != 0
+	}
+
+	owesMemory := v.Detour == cluster.ResumesJob || key == v.e.runnerOf(keyOf(v.held)).room.shrunkFor
+	return isPinned && !owesMemory
 }
 
 // pinsAmong returns the events that make the pinned ones of these models return, once they have been unloaded.
