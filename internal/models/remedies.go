@@ -60,11 +60,6 @@ func (m *Models) loaded() ([]cluster.Loaded, error) {
 	return self.Loaded, nil
 }
 
-// TryLoad has the local engine, an Ollama, load a model to see whether it can. It names no keep-alive, which would end a pin.
-func (m *Models) TryLoad(ctx context.Context, model string) error {
-	return m.deps.Loader.Load(ctx, model, 0)
-}
-
 // CheckNow moves the files of these models to the front of the verification queue.
 func (m *Models) CheckNow(models []string) error {
 	// The checker knows an Ollama's files by their digests, and a llama-server's by their names.

@@ -30,10 +30,11 @@ func (n *Node) newHealWorker() *heal.Worker {
 		Changed: n.invalidateView,
 		Machine: func() cluster.Machine { return n.View().SelfNode().Machine },
 		// These are closures because n.models is opened later.
-		Free:   func(ctx context.Context) error { return n.models.FreeMemory(ctx) },
-		Reload: func(ctx context.Context, models []string) error { return n.models.Reload(ctx, models) },
-		Check:  func(_ context.Context, models []string) error { return n.models.CheckNow(models) },
-		Load:   n.tryLoadModels,
+		Free:     func(ctx context.Context) error { return n.models.FreeMemory(ctx) },
+		Reload:   func(ctx context.Context, models []string) error { return n.models.Reload(ctx, models) },
+		Check:    func(_ context.Context, models []string) error { return n.models.CheckNow(models) },
+		Load:     n.tryLoadModels,
+		Responds: n.modelsRespond,
 		Restart: func(ctx context.Context, frozen bool) error {
 			if n.engine.RestartHarms(frozen) {
 				return heal.ErrBusy
@@ -49,7 +50,14 @@ func (n *Node) newHealWorker() *heal.Worker {
 	})
 }
 
-// tryLoadModels checks that the main engine can load each of the models.
+func (n *Node) modelsRespond(ctx context.Context, models []string) bool {
+	return !slices.ContainsFunc(models, func(model string) bool {
+		_, err := n.local.TestOutput(ctx, model, false)
+		return err != nil
+	})
+}
+
+// tryLoadModels checks that the main engine can load and run each of the models.
 func (n *Node) tryLoadModels(ctx context.Context, models []string) error {
 	// If the engine does not store models as Ollama does, clients' requests will show whether they load.
 	if !n.engine.Status().Engine.Can().Stores {
@@ -57,7 +65,13 @@ func (n *Node) tryLoadModels(ctx context.Context, models []string) error {
 	}
 
 	for _, model := range models {
-		if err := n.models.TryLoad(ctx, model); err != nil {
+		if err := n.local.TryLoad(ctx, model); err != nil {
+			return err
+		}
+
+		// A runner may load, and fail every prompt. Other errors prove nothing: an embedding model,
+		// for example, refuses the prompt.
+		if _, err := n.local.TestOutput(ctx, model, false); err != nil && signals.BlamesModel(err.Error()) {
 			return err
 		}
 		n.signals.NoteResponse(signals.Response{Model: model})

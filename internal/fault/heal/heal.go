@@ -237,11 +237,11 @@ func endangersGPU(m *cluster.Machine, class cluster.FaultClass, kind cluster.Rem
 	})
 }
 
-// failsWhileLoaded reports whether a failing model is loaded in an engine that can reload it. After a GPU error, a runner may pass
-// its health checks and fail every prompt.
+// failsWhileLoaded reports whether a reload may help a failing model. After a GPU error, a runner may pass its health checks and fail
+// every prompt. After an error about memory, Ollama unloads its runners by itself.
 func failsWhileLoaded(i *cluster.Incident, n *cluster.Node) bool {
 	isFailing := func(l cluster.Loaded) bool { return slices.Contains(i.Models, cluster.CanonicalModel(l.Name)) }
-	return n.Engine.Can().Stores && slices.ContainsFunc(n.Loaded, isFailing)
+	return n.Engine.Can().Stores && slices.ContainsFunc(n.Loaded, isFailing) && !cannotLoad(i, n)
 }
 
 // cannotLoad reports whether the node has too little memory for a failing model, or no longer has the model or its symptom. Freeing
@@ -256,7 +256,7 @@ func cannotLoad(i *cluster.Incident, n *cluster.Node) bool {
 	return !held || !curable
 }
 
-// stillFails reports whether the node has tried the model after the remedy, and it did not load.
+// stillFails reports whether the node has tried the model after the remedy, and it did not load or run.
 func stillFails(r cluster.Remedy) bool { return r.Class == cluster.ModelFails && r.Error != "" }
 
 // harmless reports whether the remedy can run now without disturbing any client.

@@ -86,6 +86,10 @@ func TestRemediesGoFromGentleToHarshAndThenItIsAUsersTurn(t *testing.T) {
 			func(n *cluster.Node) { n.Loaded = []cluster.Loaded{{Name: "m"}, {Name: "other"}} },
 			[]cluster.RemedyKind{cluster.ReloadModel, cluster.ReloadModel, cluster.CheckModel},
 		},
+		{"a loaded model that has run out of memory", cluster.ModelFails, func(n *cluster.Node) {
+			n.Loaded = []cluster.Loaded{{Name: "m"}}
+			n.Symptoms = []cluster.Symptom{{Class: cluster.ModelFails, Model: "m:latest", Cause: cluster.CauseLacksMemory}}
+		}, []cluster.RemedyKind{cluster.CheckModel}},
 		{"a model that somebody has deleted since", cluster.ModelFails, func(n *cluster.Node) { n.Models = nil }, []cluster.RemedyKind{cluster.CheckModel}},
 		{"a model fell off its graphics card, and others did not", cluster.OffGPU, func(n *cluster.Node) {
 			n.Loaded, n.Symptoms = []cluster.Loaded{{Name: "m"}, {Name: "other"}}, []cluster.Symptom{{Class: cluster.OffGPU, Model: "m:latest"}}

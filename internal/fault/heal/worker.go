@@ -43,9 +43,11 @@ type WorkerDeps struct {
 	Check  func(ctx context.Context, models []string) error
 	// RepairGarbage is Reload for models that generate garbage. It spares those of the owner, and tests whether it has helped.
 	RepairGarbage func(ctx context.Context, models []string) error
-	// Load has the engine load models, and fails if it cannot. A successful load clears the node's symptom. Requests avoid a failing
-	// model, so nothing else would show whether a remedy has helped.
+	// Load has the engine load models and run a test prompt, and fails if it cannot. A success clears the node's symptom. Requests avoid
+	// a failing model, so nothing else would show whether a remedy has helped.
 	Load func(ctx context.Context, models []string) error
+	// Responds reports whether the models are loaded, and answer a test prompt.
+	Responds func(ctx context.Context, models []string) bool
 	// Restart restarts the engine, which this node must have started, or returns ErrBusy. A frozen engine never becomes idle.
 	Restart func(ctx context.Context, frozen bool) error
 	// Evidence returns when the machine itself last had evidence for a fault.
@@ -270,6 +272,10 @@ func (w *Worker) carryOut(ctx context.Context, r cluster.Remedy) error {
 	case cluster.ReloadModel:
 		if r.Class == cluster.GarbageOutput {
 			return w.deps.RepairGarbage(ctx, r.Models)
+		}
+		// A model that has failed to load earlier may be loaded now because it works.
+		if r.Class == cluster.ModelFails && w.deps.Responds(ctx, r.Models) {
+			return nil
 		}
 		return w.deps.Reload(ctx, r.Models)
 	case cluster.CheckModel:

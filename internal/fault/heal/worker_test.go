@@ -214,3 +214,19 @@ func TestAMachineKeepsItsGPUWhoeverLeads(t *testing.T) {
 		}
 	}
 }
+
+func TestAModelThatWorksAgainIsNotReloaded(t *testing.T) {
+	for _, responds := range []bool{false, true} {
+		idle, hot := flags(true, false)
+		w := worker(filepath.Join(t.TempDir(), "remedies.json"), idle, hot)
+		reloaded := false
+		w.deps.Reload = func(context.Context, []string) error { reloaded = true; return nil }
+		w.deps.Responds = func(context.Context, []string) bool { return responds }
+		w.deps.Load = func(context.Context, []string) error { return nil }
+
+		err := w.Do(t.Context(), cluster.Remedy{Class: cluster.ModelFails, Kind: cluster.ReloadModel})
+		if err != nil || reloaded == responds {
+			t.Errorf("the model responds: %t; got a reload: %t and the error %v, want one only if it does not", responds, reloaded, err)
+		}
+	}
+}

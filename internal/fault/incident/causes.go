@@ -16,7 +16,7 @@ func (w *words) narrowCause(f *finding, facts Facts) {
 	case cluster.Partition:
 		w.narrowPartition(f, facts)
 	case cluster.ModelFails:
-		w.narrowModelFailure(f, facts.View)
+		w.narrowModelFailure(f)
 	case cluster.Failing:
 		w.narrowPrediction(f)
 	case cluster.ReplicaMissing:
@@ -47,16 +47,7 @@ func (w *words) narrowPartition(f *finding, facts Facts) {
 }
 
 // narrowModelFailure passes on the engine's own error. If several nodes report one, the others are in the timeline.
-func (w *words) narrowModelFailure(f *finding, v *cluster.View) {
-	isFailing := func(l cluster.Loaded) bool { return slices.Contains(f.Models, cluster.CanonicalModel(l.Name)) }
-	isLoadedOn := func(m cluster.Affected) bool {
-		n := v.Node(m.ID)
-		return n != nil && slices.ContainsFunc(n.Loaded, isFailing)
-	}
-	if slices.ContainsFunc(f.Machines, isLoadedOn) {
-		w.what = "{model} is loaded on {machine}, but fails every prompt"
-	}
-
+func (w *words) narrowModelFailure(f *finding) {
 	engineError := Clean(f.reported[0].Text)
 	w.cause = cmp.Or(plaintext.Capital(engineError), w.cause)
 	if f.allReport(cluster.CauseLacksMemory) {

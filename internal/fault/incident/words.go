@@ -85,7 +85,7 @@ var vocabulary = map[cluster.FaultClass]words{
 	},
 	cluster.ModelFails: {
 		severity: cluster.Warning,
-		what:     "{model} fails to load on {machine}",
+		what:     "{model} fails to load or run on {machine}",
 		cause:    "The engine has given no reason",
 		cluster:  "Requests for it are routed to other nodes that have it",
 		advice:   "Check the engine's log on {machine}. The model may need a newer Ollama, or more memory",

@@ -28,6 +28,9 @@ var (
 
 func anyOf(patterns ...string) *regexp.Regexp { return regexp.MustCompile(strings.Join(patterns, "|")) }
 
+// BlamesModel reports whether an engine's error says that it cannot load or run a model.
+func BlamesModel(text string) bool { return causeOfError(text) != "" }
+
 // causeOfError returns why an engine could not load or run a model. It returns "" for other errors, which may come from the request.
 //
 // An error may quote the request or the response. Quoted words do not count: a client could invent a fault with them, and everybody would

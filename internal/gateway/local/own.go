@@ -11,6 +11,7 @@ import (
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/dialect"
+	"github.com/ollamamax/ollamamax/internal/gateway/local/residency"
 	"github.com/ollamamax/ollamamax/internal/lib/rawjson"
 )
 
@@ -90,7 +91,24 @@ func (e *Engines) reload(ctx context.Context, own ownCall, keepAlive time.Durati
 	if err := e.Unload(ctx, own.model); err != nil {
 		return err
 	}
-	return e.load(ctx, own, tokens, keepAlive)
+
+	err := e.load(ctx, own, tokens, keepAlive)
+	if err != nil && keepAlive < 0 {
+		e.tell(residency.PinLost{Key: keyOf(held)})
+	}
+	return err
+}
+
+// TryLoad has the main engine load a model, to see whether it can. The model stays for a minute,
+// unless it has a keep-alive of its own or is yet to get one back.
+func (e *Engines) TryLoad(ctx context.Context, model string) error {
+	e.refresh(ctx)
+	held, _ := e.main().Model(cluster.CanonicalModel(model))
+	runner := e.status(keyOf(held))
+	if runner.PendingKeepAlive > 0 || time.Until(runner.ExpiresAt) > residency.ListLag {
+		return e.Load(ctx, model, 0)
+	}
+	return e.Load(ctx, model, time.Minute)
 }
 
 func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main() }

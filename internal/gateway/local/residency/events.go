@@ -48,6 +48,8 @@ type (
 		Was Runner
 		For string // the key of the detour's runner
 	}
+	// PinLost says that the node has unloaded a pinned model for a repair, and could not load it again.
+	PinLost struct{ Key string }
 	// Restarted says that Ollama has stopped or restarted.
 	Restarted struct{}
 	// Tick answers a WakeAt.

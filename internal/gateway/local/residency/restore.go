@@ -10,6 +10,7 @@ import (
 //
 //   - A runner that is loaded gets the keep-alive from a call without a prompt.
 //   - A pinned model that was evicted is loaded again when the whole engine is idle.
+//   - One that has failed to load after a repair is not loaded, and gets its pin with its next load.
 //
 // A newer keep_alive, a stop and Ollama's restart cancel that. A reserved node loads nothing.
 
@@ -24,6 +25,7 @@ const (
 	ByDetour  Cause = "a resumed job or an exploration request has evicted the model"
 	ByGuest   Cause = "a guest's request has reloaded the model"
 	BySharing Cause = "a shared context window has put off a reload"
+	ByRepair  Cause = "a repair has unloaded the model"
 )
 
 // pendingKeepAlive is a keep-alive that a runner should have.
@@ -33,6 +35,8 @@ type pendingKeepAlive struct {
 	// evictor is the runner whose load has taken this one's place, and may be this one itself. Without one, a runner that is gone was
 	// stopped or evicted as with Ollama alone, and stays gone.
 	evictor *runner
+	// outlastsRunner says that the keep-alive stays pending while the runner is gone.
+	outlastsRunner bool
 }
 
 func (s *State) newPending(r *runner, cause Cause, keepAlive time.Duration) *pendingKeepAlive {
@@ -41,6 +45,7 @@ func (s *State) newPending(r *runner, cause Cause, keepAlive time.Duration) *pen
 
 	if r.pending != nil {
 		p.evictor = r.pending.evictor
+		p.outlastsRunner = r.pending.outlastsRunner
 	}
 	// Such a runner is unloaded before it can get the keep-alive.
 	if r.sent == AtOnce || s.server.keepAlive == AtOnce {
@@ -90,9 +95,20 @@ func (e Displaced) apply(s *State, _ time.Time) {
 	s.record(e.Key).pending = p
 }
 
+func (e PinLost) apply(s *State, _ time.Time) {
+	p := &pendingKeepAlive{cause: ByRepair, outlastsRunner: true}
+	p.KeepAlive = Forever
+	s.record(e.Key).pending = p
+}
+
+// hasWork reports whether a runner has a pending keep-alive that does not wait for somebody to load it.
+func (r *runner) hasWork() bool {
+	return r.pending != nil && (r.isListed() || !r.pending.outlastsRunner)
+}
+
 // isDue reports whether a runner's pending keep-alive can be applied or dropped.
 func (s *State) isDue(r *runner, now time.Time) bool {
-	if r.pending == nil || len(r.calls) > 0 || now.Sub(r.EndedAt) < IdleLag {
+	if !r.hasWork() || len(r.calls) > 0 || now.Sub(r.EndedAt) < IdleLag {
 		return false
 	}
 
@@ -102,7 +118,7 @@ func (s *State) isDue(r *runner, now time.Time) bool {
 
 	// A load that has to evict a busy model would wait inside Ollama.
 	engineIsIdle := s.calls == 0 && now.Sub(s.endedAt) >= returnsWithin
-	return engineIsIdle || r.pending.evictor == nil
+	return !r.pending.outlastsRunner && (engineIsIdle || r.pending.evictor == nil)
 }
 
 // mayBeAwaited reports whether another model's load may be waiting for a runner inside Ollama. A call for that runner would then load

@@ -40,7 +40,7 @@ func (s *State) Step(now time.Time, e Event) []Action {
 	s.actions = nil
 	e.apply(s, now)
 
-	needsTick := func(r *runner) bool { return r.pending != nil || s.awaitsList(r) }
+	needsTick := func(r *runner) bool { return r.hasWork() || s.awaitsList(r) }
 	if !s.tickIsDue && slices.ContainsFunc(s.runners, needsTick) {
 		s.tickIsDue = true
 		s.do(WakeAt{now.Add(tickInterval)})
