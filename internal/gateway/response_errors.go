@@ -23,6 +23,9 @@ type refusal struct {
 	fromAPI bool
 	// elsewhere says that another node may take the request.
 	elsewhere bool
+	// diagnosis follows the message for callers who may see all models. It quotes engines, whose words
+	// may name models and paths.
+	diagnosis string
 	// retryAfter is the value of Retry-After. 0 means one second.
 	retryAfter time.Duration
 }
@@ -56,6 +59,9 @@ func (g *Gateway) fail(x *exchange, err error) {
 		}
 		status = refused.status
 		fromAPI = refused.fromAPI
+		if caller := cluster.CallerOf(x.r.Context()); !caller.Restricted() && !caller.IsDevice {
+			message += refused.diagnosis
+		}
 	case errors.Is(err, errCancelled):
 		status = http.StatusServiceUnavailable
 	case errors.Is(err, context.DeadlineExceeded):
