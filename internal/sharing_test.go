@@ -28,7 +28,7 @@ var mayUseUnshared = []exception{
 	{"internal/portproxy/accept.go", "os.Remove", "it removes the socket of the proxy that systemd starts"},
 
 	// No other program owns these files.
-	{"internal/gateway/batch_vectors.go", "os.OpenFile", "it creates a temporary file"},
+	{"internal/gateway/temp_file.go", "os.OpenFile", "it creates a temporary file"},
 	{"internal/split/lend/weights.go", "os.OpenFile", "it syncs the files of a server that has ended"},
 	{"internal/node/speeds.go", "os.Open", "it reads the node's own file"},
 	{"internal/node/split.go", "filepath.Glob", "it lists the node's own folders"},

@@ -234,10 +234,10 @@ gateway:
   # max_body_bytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 1 GiB. Takes effect at once.
   max_body_bytes: 1073741824
 
-  # body_budget_bytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
-  # fifth of the machine's or the container's RAM. An upload that states its length waits until there is room. Queued requests may use as
-  # much again, and at least 256 MiB, for that part, their headers and their connections. Other requests above either limit are
-  # rejected with 503. Default 1 GiB.
+  # body_budget_bytes limits the memory of all request bodies together, not counting the first 64 KiB of each. It is at most a fifth of
+  # the machine's or the container's RAM. A body that does not fit waits its turn, in a temporary file if it is large. Small and waiting
+  # bodies may take a quarter more, and one body from another node may exceed the limit. Queued requests may use as much again, and at
+  # least 256 MiB, for those 64 KiB, their headers and their connections. Above that, they are rejected with 503. Default 1 GiB.
   body_budget_bytes: 1073741824
 
   # timeouts protect against clients that are slow or gone.

@@ -98,7 +98,7 @@ func (g *Gateway) serveInPieces(x *exchange, req *request) error {
 		pending:  []span{{to: texts.Len()}},
 		ended:    make(chan *piece),
 		embedded: map[cluster.EngineID]int{},
-		vectors:  vectors{g: g, memory: reservation{budget: &g.bodies}},
+		vectors:  vectors{memory: reservation{budget: &g.bodies}, file: tempFile{g: g}},
 	}
 	if b.weight(b.pending[0]) < minBatchWeight || b.plan().isBetterUnsplit() {
 		return errUnsplit

@@ -423,8 +423,8 @@ func TestOneTextThatNoEngineTakesGivesItsErrorInBoundedMemory(t *testing.T) {
 		if all := c.engines[0].texts + c.engines[1].texts + c.engines[2].texts; all > len(texts) {
 			t.Errorf("%d texts were embedded", all)
 		}
-		if len(left) > 0 || c.g.vectorFileBytes.Load() != 0 || c.g.bodies.held.Load() != 0 {
-			t.Errorf("left: %v, %d bytes in files and %d in memory", left, c.g.vectorFileBytes.Load(), c.g.bodies.held.Load())
+		if len(left) > 0 || c.g.tempFileBytes.Load() != 0 || c.g.bodies.held.Load() != 0 {
+			t.Errorf("left: %v, %d bytes in files and %d in memory", left, c.g.tempFileBytes.Load(), c.g.bodies.held.Load())
 		}
 	})
 }
@@ -446,7 +446,7 @@ func TestVectorsWaitInAFileOrTheBatchGoesWhole(t *testing.T) {
 			c := newEmbedders(t, nil, 20, 20)
 			c.engines[0].numbers, c.engines[1].numbers, c.g.bodies.max = 30, 30, 50_000
 			if !disk {
-				c.g.vectorFileBytes.Store(maxVectorFiles)
+				c.g.tempFileBytes.Store(maxTempFiles)
 			}
 			c.embed(t, "/v1/embeddings", numberedTexts(500))
 			if all := c.engines[0].texts + c.engines[1].texts; (all == 500) != disk {

@@ -3,34 +3,22 @@ package gateway
 import (
 	"bytes"
 	"cmp"
-	"crypto/rand"
 	"fmt"
 	"io"
 	"net/http"
-	"os"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strconv"
-
-	"github.com/ollamamax/ollamamax/internal/lib/sharedfile"
 )
 
-const (
-	// maxVectorMemory bounds the vectors that a batch keeps in memory, in bytes. The others wait in a file.
-	maxVectorMemory = 16 << 20
-	// maxVectorFiles bounds these files of all batches together, in bytes.
-	maxVectorFiles = 8 << 30
-)
+// maxVectorMemory bounds the vectors that a batch keeps in memory, in bytes. The others wait in a file.
+const maxVectorMemory = 16 << 20
 
 // vectors keeps the results of a batch of embeddings, as JSON, until all its pieces have finished.
 type vectors struct {
-	g         *Gateway
-	texts     int // how many texts have their vector
-	parts     []vectorPart
-	memory    reservation
-	file      *os.File // nil until the memory is full
-	fileBytes int64    // bytes in it
+	texts  int // how many texts have their vector
+	parts  []vectorPart
+	memory reservation
+	file   tempFile
 }
 
 // vectorPart reads the vectors of one piece, from memory or from the file.
@@ -50,63 +38,16 @@ func (v *vectors) add(texts span, list []byte) error {
 		inMemory = v.memory.reserve(size) == nil
 	}
 	if !inMemory {
-		offset = v.fileBytes
-		if err := v.write(list); err != nil {
+		offset = v.file.size
+		if _, err := v.file.Write(list); err != nil {
 			return fmt.Errorf("write embeddings to a temporary file: %w", err)
 		}
-		source = v.file
+		source = &v.file
 	}
 
 	v.parts = append(v.parts, vectorPart{texts.from, io.NewSectionReader(source, offset, size)})
 	v.texts += texts.to - texts.from
 	return nil
-}
-
-// write appends vectors to the file, which it creates if necessary.
-func (v *vectors) write(list []byte) (err error) {
-	// Half of the free space is left, because the cluster's State needs this disk too.
-	limit := int64(maxVectorFiles)
-	if self := v.g.deps.View().SelfNode(); self != nil && self.DiskFree > 0 {
-		limit = min(limit, self.DiskFree/2)
-	}
-
-	v.fileBytes += int64(len(list))
-	total := v.g.vectorFileBytes.Add(int64(len(list)))
-	if total > limit {
-		return fmt.Errorf("the batches in progress exceed %d bytes in total", limit)
-	}
-
-	if v.file == nil {
-		v.file, err = createTempFile(v.g.deps.Scratch)
-		if err != nil {
-			return err
-		}
-	}
-	_, err = v.file.Write(list)
-	return err
-}
-
-// createTempFile creates a file that is gone when it is closed, or when the process dies.
-func createTempFile(folder string) (*os.File, error) {
-	const (
-		flags         = os.O_RDWR | os.O_CREATE | os.O_EXCL
-		deleteOnClose = 0x04000000 // FILE_FLAG_DELETE_ON_CLOSE of Windows
-	)
-	if err := os.MkdirAll(folder, 0o700); err != nil {
-		return nil, err
-	}
-
-	path := filepath.Join(folder, "vectors-"+rand.Text())
-	if runtime.GOOS == "windows" {
-		return os.OpenFile(path, flags|deleteOnClose, 0o600)
-	}
-
-	file, err := os.OpenFile(path, flags, 0o600)
-	if err == nil {
-		// If this fails, the file merely stays in a scratch folder that anybody may empty.
-		_ = sharedfile.Remove(path)
-	}
-	return file, err
 }
 
 // send sends the client the vectors in the order of their texts, between prefix and suffix.
@@ -148,8 +89,5 @@ func (v *vectors) send(x *exchange, prefix, suffix []byte) {
 
 func (v *vectors) close() {
 	v.memory.release()
-	v.g.vectorFileBytes.Add(-v.fileBytes)
-	if v.file != nil {
-		_ = v.file.Close()
-	}
+	v.file.close()
 }

@@ -2,6 +2,7 @@ package gateway
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -14,38 +15,50 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// readBody reads the whole body into memory, within the limits for one body and for all together.
+// readBody reads the whole body into memory. If the budget for bodies is used up, it waits its turn.
 func (g *Gateway) readBody(x *exchange) ([]byte, error) {
-	r := x.r
-	limit, remedy := g.bodyLimit()
-	if r.ContentLength > limit {
-		return nil, tooLarge(limit, remedy)
-	}
-	if r.ContentLength == 0 {
+	if x.r.ContentLength == 0 {
 		return nil, nil
 	}
 
-	reader := newDeadlineReader(x, g.cfg().Timeouts.Read)
-	reader.bodies = &g.bodies
-	reader.caller = g.caller(r)
-	defer x.progress.reading.Store(nil)
-
-	// The reader reserves the whole body when its free part has arrived, and so before the full buffer is allocated.
-	body, err := readAll(io.LimitReader(reader, limit+1), r.ContentLength, freeBody)
-	if reader.received > limit {
-		return nil, tooLarge(limit, remedy)
+	body := g.newSpool()
+	defer body.close()
+	if err := g.receiveBody(x, body); err != nil {
+		return nil, err
 	}
-	if err != nil {
-		// A deadline or an operator may have ended the request. context.Canceled only means that the client is gone.
-		if ctxErr := contextError(x.ctx); ctxErr != nil && !errors.Is(ctxErr, context.Canceled) {
-			return nil, ctxErr
-		}
-		if errors.As(err, new(*refusal)) {
+	if body.size() > freeBody {
+		if err := g.bodies.await(x, body.size(), g.caller(x.r)); err != nil {
 			return nil, err
 		}
-		return nil, badRequest("read request body: " + err.Error())
 	}
-	return body, nil
+	return body.bytes()
+}
+
+// receiveBody reads the body from the client, within the limits for its size and its time.
+func (g *Gateway) receiveBody(x *exchange, body *spool) error {
+	limit, remedy := g.bodyLimit()
+	if x.r.ContentLength > limit {
+		return tooLarge(limit, remedy)
+	}
+
+	reader := newDeadlineReader(x, g.cfg().Timeouts.Read)
+	defer x.progress.reading.Store(nil)
+	err := body.fill(io.LimitReader(reader, limit+1), x.r.ContentLength)
+	if reader.received > limit {
+		return tooLarge(limit, remedy)
+	}
+	if err == nil {
+		return nil
+	}
+
+	// A deadline or an operator may have ended the request. context.Canceled only means that the client is gone.
+	if ctxErr := contextError(x.ctx); ctxErr != nil && !errors.Is(ctxErr, context.Canceled) {
+		return ctxErr
+	}
+	if is[*refusal](err) {
+		return reader.giveUp(err)
+	}
+	return badRequest("read request body: " + err.Error())
 }
 
 // spareCapacity is the extra capacity of a body's buffer, which lets prepareBody change the body in place.
@@ -84,15 +97,17 @@ func readAll(r io.Reader, expected, trustAfter int64) ([]byte, error) {
 		n, err := r.Read(last[len(last):cap(last)])
 		last = last[:len(last)+n]
 		received += int64(n)
-		switch {
-		case err == io.EOF && int64(len(last)) < received:
-			// The text is spread over several chunks.
-			return join(received), nil
-		case err == io.EOF:
-			return last, nil
-		case err != nil:
-			return nil, err
+		if err == nil {
+			continue
 		}
+
+		if isInChunks := int64(len(last)) < received; isInChunks {
+			last = join(received)
+		}
+		if err == io.EOF {
+			return last, nil
+		}
+		return last, err
 	}
 }
 
@@ -110,8 +125,6 @@ func tooLarge(limit int64, remedy string) error {
 type deadlineReader struct {
 	x        *exchange
 	control  *http.ResponseController
-	bodies   *bodyBudget // reserves memory; nil for a body that is not kept
-	caller   string
 	timeout  time.Duration
 	extended time.Time // when the deadline was last set; the server itself sets it for the first chunk
 	received int64
@@ -162,36 +175,12 @@ func (i *deadlineReader) Read(p []byte) (int, error) {
 	n, err := i.x.r.Body.Read(p)
 	i.received += int64(n)
 	i.waited += time.Since(now)
-	if i.bodies != nil && i.received >= freeBody {
-		if full := i.reserve(); full != nil {
-			return n, i.giveUp(full)
-		}
-	}
 
 	// The read deadline must not limit the response, which may take longer.
 	if err == io.EOF {
 		_ = i.control.SetReadDeadline(time.Time{})
 	}
 	return n, err
-}
-
-// reserve counts the body's stated length in the budget, or else what has arrived.
-func (i *deadlineReader) reserve() error {
-	x := i.x
-	size := x.r.ContentLength
-
-	// Another node's request is refused instead, because two nodes could wait for each other's memory.
-	mayWait := size > freeBody && x.reserved == 0 && !x.isFromPeer
-	if !mayWait {
-		return i.bodies.reserve(x, max(size, i.received), i.caller)
-	}
-
-	// The wait is not the client's fault, and with HTTP/2 a deadline ends the body even between two reads.
-	_ = i.control.SetReadDeadline(time.Time{})
-	err := i.bodies.awaitRoom(x, size, i.caller)
-	deadline, _ := x.ctx.Deadline()
-	i.extendDeadline(time.Now(), deadline)
-	return err
 }
 
 // giveUp returns err. It also ends the server's wait for the rest of the body.
@@ -249,7 +238,8 @@ func decompress(body []byte, reserve func(int64) error) ([]byte, error) {
 	return text, nil
 }
 
-// reservingReader reserves memory for all bytes that it has read, before it returns them.
+// reservingReader reserves memory for all bytes that it has read. If that fails, it returns the last
+// ones with the error.
 type reservingReader struct {
 	io.Reader
 	reserve func(int64) error
@@ -259,12 +249,10 @@ type reservingReader struct {
 func (h *reservingReader) Read(p []byte) (int, error) {
 	n, err := h.Reader.Read(p)
 	h.read += int64(n)
-	if n > 0 {
-		if full := h.reserve(h.read); full != nil {
-			return 0, full
-		}
+	if err != nil && err != io.EOF {
+		return n, err
 	}
-	return n, err
+	return n, cmp.Or(h.reserve(h.read), err)
 }
 
 // upload is a body that goes to the engine while it arrives. It can be read only once.

@@ -8,14 +8,33 @@ import (
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
-// bodyBudget bounds the memory of all requests' bodies together. The first 64 KiB of each are not counted, so that large bodies cannot
-// crowd out the many small ones. The queue counts that part: see overhead.
+// bodyBudget bounds the memory of all requests' bodies together. A body enters it whole, after it
+// has arrived in its spool, so none waits while it holds a part of the budget.
+//
+// The first 64 KiB of each body are not counted. The queue counts that part: see overhead.
 type bodyBudget struct {
 	max      int64
 	held     atomic.Int64
-	shed     func(caller string, held int64) bool // refuses a waiting request that holds memory
+	spooled  atomic.Int64                         // the memory of all spools
+	shed     func(caller string, held int64) bool // refuses a queued request that holds memory
 	lastShed atomic.Int64                         // when shed last refused one, in Unix nanoseconds
-	turn     chan struct{}                        // a lock, held by the first of the uploads that wait for memory
+
+	small, large line
+	// overdraft is a lock for one forwarded body outside the budget. Without it, two nodes whose
+	// clients have filled their budgets could each wait for the other's memory.
+	overdraft chan struct{}
+}
+
+// line is a queue of bodies that wait for memory.
+type line struct {
+	first chan struct{} // a lock, held by the first of them
+	freed chan struct{} // signalled when memory becomes free
+}
+
+func newLine() line { return line{first: make(chan struct{}, 1), freed: make(chan struct{}, 1)} }
+
+func newBodyBudget(bytes int64, shed func(caller string, held int64) bool) bodyBudget {
+	return bodyBudget{max: bytes, shed: shed, small: newLine(), large: newLine(), overdraft: make(chan struct{}, 1)}
 }
 
 const (
@@ -26,8 +45,11 @@ const (
 	requestMemory = 64 << 10
 	// shedInterval is the time that a refused request gets to free its memory, before another one is refused.
 	shedInterval = 10 * time.Millisecond
-	// checkBudgetEvery is how often the first waiting upload looks for free memory.
-	checkBudgetEvery = 50 * time.Millisecond
+
+	// A small body takes at most 1/smallShare of the budget. Small bodies may exceed the budget by
+	// 1/extraShare, so that a long chat never waits for somebody's photos. The spools get as much.
+	smallShare = 64
+	extraShare = 8
 )
 
 // memoryPerBodyByte is the most memory that a request takes for each byte of its body.
@@ -60,50 +82,95 @@ var errNoMemory = &refusal{
 	message:   "this node has no memory left for request bodies: try again later, or give it more RAM and raise gateway.body_budget_bytes",
 }
 
-// awaitRoom reserves a client's whole body, and waits its turn if the budget is used up. The request must not hold
-// any of the budget yet, or it could wait for others that wait for it.
-func (b *bodyBudget) awaitRoom(x *exchange, size int64, caller string) error {
-	// A long chat does not wait behind somebody's photos.
-	const smallShare = 64
-	if size <= b.max/smallShare && b.reserve(x, size, caller) == nil {
+// await reserves memory for a body of the given size, and waits its turn if there is none.
+func (b *bodyBudget) await(x *exchange, size int64, caller string) error {
+	// A small body tries even if others wait, because it may make room at a heavier caller's cost.
+	isSmall := b.isSmall(size - freeBody)
+	if (isSmall || len(b.large.first) == 0) && b.reserve(x, size, caller) == nil {
 		return nil
 	}
 
-	select {
-	case b.turn <- struct{}{}:
-		defer func() { <-b.turn }()
-	case <-x.ctx.Done():
-		return contextError(x.ctx)
+	line := b.large
+	if isSmall {
+		line = b.small
+	}
+	var freed, overdraft chan struct{}
+	if x.isFromPeer {
+		overdraft = b.overdraft
 	}
 
-	for b.reserve(x, size, caller) != nil {
-		if !periodic.Sleep(x.ctx, checkBudgetEvery) {
+	// Only the first in the line looks for memory.
+	for {
+		select {
+		case line.first <- struct{}{}:
+			defer func() { <-line.first }()
+			freed = line.freed
+		case <-freed:
+		case overdraft <- struct{}{}:
+			x.hasOverdraft = true
+			return nil
+		case <-x.ctx.Done():
 			return contextError(x.ctx)
 		}
+
+		if b.reserve(x, size, caller) == nil {
+			return nil
+		}
 	}
-	return nil
 }
 
-// reserve raises the memory that is counted for an exchange's body to size, until release.
+// reserve raises the memory that is counted for an exchange's body to size, until release. It does
+// not wait, but returns errNoMemory.
 func (b *bodyBudget) reserve(x *exchange, size int64, caller string) error {
-	more := size - freeBody - x.reserved
+	counted := size - freeBody
+	more := counted - x.reserved
 	if more <= 0 {
 		return nil
 	}
 
-	held := b.held.Add(more)
-	hasRoom := held <= b.max
-	// A waiting request may be refused to make room for a client's request, but not for one that another node has forwarded.
-	if !hasRoom && !x.isFromPeer {
-		hasRoom = b.makeRoom(caller, x.reserved+more)
+	if !b.take(more, counted) {
+		// Only a client's small request may have a queued one refused.
+		mayShed := b.isSmall(counted) && !x.isFromPeer
+		if !mayShed || !b.makeRoom(caller, counted) {
+			return errNoMemory
+		}
+		b.held.Add(more)
 	}
-	if !hasRoom {
-		b.held.Add(-more)
-		return errNoMemory
-	}
-
-	x.reserved += more
+	x.reserved = counted
 	return nil
+}
+
+func (b *bodyBudget) isSmall(bytes int64) bool { return bytes <= b.max/smallShare }
+
+// take counts more bytes for something that then holds total, and reports whether they have fitted.
+func (b *bodyBudget) take(more, total int64) bool {
+	limit := b.max
+	if b.isSmall(total) {
+		limit += b.max / extraShare
+	}
+	return addWithin(&b.held, more, limit)
+}
+
+// addWithin adds to a counter unless that would exceed the limit, and reports whether it did.
+func addWithin(counter *atomic.Int64, more, limit int64) bool {
+	for {
+		before := counter.Load()
+		if before+more > limit {
+			return false
+		}
+		if counter.CompareAndSwap(before, before+more) {
+			return true
+		}
+	}
+}
+
+// giveBack undoes take.
+func (b *bodyBudget) giveBack(bytes int64) {
+	if bytes > 0 {
+		b.held.Add(-bytes)
+		periodic.Wake(b.small.freed)
+		periodic.Wake(b.large.freed)
+	}
 }
 
 // makeRoom refuses the newest waiting request of the caller whose waiting requests hold the most memory. It returns false if
@@ -123,8 +190,9 @@ func (b *bodyBudget) makeRoom(caller string, held int64) bool {
 }
 
 func (b *bodyBudget) release(x *exchange) {
-	if x.reserved > 0 {
-		b.held.Add(-x.reserved)
+	b.giveBack(x.reserved)
+	if x.hasOverdraft {
+		<-b.overdraft
 	}
 }
 
@@ -149,9 +217,7 @@ type reservation struct {
 
 // reserve adds bytes to the reservation, or returns errNoMemory.
 func (l *reservation) reserve(more int64) error {
-	held := l.budget.held.Add(more)
-	if held > l.budget.max {
-		l.budget.held.Add(-more)
+	if !l.budget.take(more, l.bytes.Load()+more) {
 		return errNoMemory
 	}
 	l.bytes.Add(more)
@@ -159,7 +225,7 @@ func (l *reservation) reserve(more int64) error {
 }
 
 // release returns the memory to the budget. It may be called twice.
-func (l *reservation) release() { l.budget.held.Add(-l.bytes.Swap(0)) }
+func (l *reservation) release() { l.budget.giveBack(l.bytes.Swap(0)) }
 
 // Borrow takes memory from the budget for bodies, until release is called.
 func (b *bodyBudget) Borrow(bytes int64) (release func(), err error) {

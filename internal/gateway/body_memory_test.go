@@ -8,69 +8,12 @@ import (
 	"os"
 	"runtime"
 	"strings"
-	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/klauspost/compress/zstd"
 )
-
-func TestAllBodiesTogetherAreBounded(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		nodes := testNodes("a")
-		responses := make(chan struct{})
-		g := newGateway(t, inOrder(nodes), nodes, func(string, *http.Request) (*http.Response, error) {
-			<-responses
-			return respond(200, "{}"), nil
-		})
-		g.bodies.max = 1 << 20
-		mux := http.NewServeMux()
-		g.Register(mux)
-		ask := func(size int) *httptest.ResponseRecorder {
-			return do(mux, "POST", "/api/embed", `{"model":"m","input":"`+strings.Repeat("x", size)+`"}`)
-		}
-		var first sync.WaitGroup
-		first.Go(func() {
-			if w := ask(800 << 10); w.Code != 200 {
-				t.Errorf("the first: %d %s", w.Code, w.Body)
-			}
-		})
-		synctest.Wait()
-		chunked := httptest.NewRequest("POST", "/api/embed", strings.NewReader(strings.Repeat("x", 800<<10)))
-		chunked.ContentLength = -1
-		w := httptest.NewRecorder()
-		if mux.ServeHTTP(w, chunked); w.Code != 503 || w.Header().Get("Retry-After") == "" {
-			t.Errorf("one too many, without a length: %d %s", w.Code, w.Body)
-		}
-
-		held := g.bodies.held.Load()
-		for range 8 {
-			first.Go(func() {
-				if w := ask(800 << 10); w.Code != 200 {
-					t.Errorf("one that has to wait: %d %s", w.Code, w.Body)
-				}
-			})
-		}
-		if w := do(mux, "POST", "/api/embed", strings.Repeat("x", 800<<10), "X-Deadline", "5s"); w.Code != 504 {
-			t.Errorf("one whose deadline passes meanwhile: %d %s", w.Code, w.Body)
-		}
-		if now := g.bodies.held.Load(); now != held {
-			t.Errorf("got %d bytes counted while uploads wait, want the %d of the first", now, held)
-		}
-		close(responses)
-		if w := ask(1 << 10); w.Code != 200 {
-			t.Errorf("a small one: %d %s", w.Code, w.Body)
-		}
-		first.Wait()
-		if w := ask(800 << 10); w.Code != 200 {
-			t.Errorf("after the first: %d %s", w.Code, w.Body)
-		}
-		if held := g.bodies.held.Load(); held != 0 {
-			t.Errorf("%d bytes are still counted", held)
-		}
-	})
-}
 
 func TestWhatABodyBecomesIsCountedWhileItGrows(t *testing.T) {
 	nodes := testNodes("a")
@@ -112,10 +55,14 @@ func TestWhoWaitsWithMostMemoryMakesRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes, waiting := testNodes("a"), 1
 		g := newGateway(t, greedy{nodes, &waiting}, nodes, func(string, *http.Request) (*http.Response, error) { return respond(200, "{}"), nil })
-		g.bodies.held.Store(g.bodies.max - 1<<20) // by other requests
+		g.bodies.held.Store(g.bodies.max + g.bodies.max/extraShare - 1<<20) // by other requests
 		mux := http.NewServeMux()
 		g.Register(mux)
 		body := `{"model":"m","input":"` + strings.Repeat("x", 2<<20) + `"}`
+		large := `{"model":"m","input":"` + strings.Repeat("x", 17<<20) + `"}`
+		if w := do(mux, "POST", "/api/embed", large, "X-Deadline", "5s"); w.Code != 504 || waiting != 1 {
+			t.Errorf("a large body: got status %d and %d left in the queue, want it to wait and refuse none", w.Code, waiting)
+		}
 		if w := do(mux, "POST", "/api/embed", body); w.Code != 200 || waiting != 0 {
 			t.Errorf("%d %s, %d wait still", w.Code, w.Body, waiting)
 		}

@@ -35,6 +35,7 @@ type exchange struct {
 	status       int       // sent to the client; 0 before
 	bytes        int64     // sent to the client
 	reserved     int64     // bytes of the body that count towards the memory budget
+	hasOverdraft bool      // the body is outside that budget; see bodyBudget.overdraft
 	node         string    // the name of the node that serves the request
 	model        string
 	body         []byte // of the request, without compression

@@ -73,10 +73,10 @@ import (
 type Config struct {
 	// MaxBodyBytes is the maximum size of a request body. Blob uploads are streamed and have no limit. Default 1 GiB.
 	MaxBodyBytes int64 `yaml:"max_body_bytes" reload:"live"`
-	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. They never get more than a
-	// fifth of the machine's or the container's RAM. An upload that states its length waits until there is room. Queued requests may use as
-	// much again, and at least 256 MiB, for that part, their headers and their connections. Other requests above either limit are
-	// rejected with 503. Default 1 GiB.
+	// BodyBudgetBytes limits the memory of all request bodies together, not counting the first 64 KiB of each. It is at most a fifth of
+	// the machine's or the container's RAM. A body that does not fit waits its turn, in a temporary file if it is large. Small and waiting
+	// bodies may take a quarter more, and one body from another node may exceed the limit. Queued requests may use as much again, and at
+	// least 256 MiB, for those 64 KiB, their headers and their connections. Above that, they are rejected with 503. Default 1 GiB.
 	BodyBudgetBytes int64 `yaml:"body_budget_bytes"`
 	// Timeouts protect against clients that are slow or gone.
 	Timeouts Timeouts `yaml:"timeouts"`
@@ -203,7 +203,7 @@ type Deps struct {
 	NoteRequest func(model string, garbageFrom cluster.EngineID)
 	// RAM is the bytes of memory that this process can have, or 0 if that is unknown.
 	RAM int64
-	// Scratch is a folder for files that may be lost.
+	// Scratch is a folder for files that may be lost. If it is "", temporary files go to the system's folder for them.
 	Scratch string
 	// Stopping reports whether the node is shutting down and takes no new requests.
 	Stopping func() bool
@@ -228,24 +228,24 @@ type Ledger interface {
 type Gateway struct {
 	rechecks singleflight.Group // see recheck
 
-	config          atomic.Pointer[Config]
-	tokens          atomic.Int64 // sent to clients in streams
-	deps            Deps
-	metrics         *metrics
-	budget          *retryBudget
-	bodies          bodyBudget
-	requests        *requests
-	drains          drains
-	paces           paces
-	debts           debts
-	portUses        portUses
-	vectorFileBytes atomic.Int64 // bytes of embeddings in temporary files
-	outages         atomic.Pointer[catalog.Outages]
-	shows           atomic.Pointer[showCache]
-	stalls          sync.Map     // time.Time by runner; see hedge_frozen_engine.go
-	shortening      sync.Map     // a set of models; see preferHereIfShortens
-	modelFacts      sync.Map     // resume.Facts by a model's digest
-	seed            maphash.Seed // for hashes that stay in this process
+	config        atomic.Pointer[Config]
+	tokens        atomic.Int64 // sent to clients in streams
+	deps          Deps
+	metrics       *metrics
+	budget        *retryBudget
+	bodies        bodyBudget
+	requests      *requests
+	drains        drains
+	paces         paces
+	debts         debts
+	portUses      portUses
+	tempFileBytes atomic.Int64 // the sizes of all tempFiles
+	outages       atomic.Pointer[catalog.Outages]
+	shows         atomic.Pointer[showCache]
+	stalls        sync.Map     // time.Time by runner; see hedge_frozen_engine.go
+	shortening    sync.Map     // a set of models; see preferHereIfShortens
+	modelFacts    sync.Map     // resume.Facts by a model's digest
+	seed          maphash.Seed // for hashes that stay in this process
 
 	probesEnd chan struct{} // see EndSpeedProbes
 }
@@ -260,7 +260,7 @@ func New(cfg Config, deps Deps) (*Gateway, error) {
 		deps:      deps,
 		metrics:   newMetrics(deps.Registry),
 		budget:    newBudget(cfg.Retry),
-		bodies:    bodyBudget{max: budgetWithin(cfg.BodyBudgetBytes, deps.RAM), shed: deps.Shed, turn: make(chan struct{}, 1)},
+		bodies:    newBodyBudget(budgetWithin(cfg.BodyBudgetBytes, deps.RAM), deps.Shed),
 		requests:  &requests{},
 		drains:    newDrains(),
 		seed:      maphash.MakeSeed(),
