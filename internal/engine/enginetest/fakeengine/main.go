@@ -124,6 +124,7 @@ func parse(args []string, getenv func(string) string) (listen string, cfg engine
 	flags.IntVar(&cfg.CacheTokens, "kept", 0, "tokens of prompts that a slot keeps (default: the last prompt)")
 	flags.DurationVar(&cfg.FirstToken, "first-token", 0, "time from the prompt to the first token")
 	flags.DurationVar(&cfg.TokenGap, "token-gap", 0, "time between two tokens")
+	flags.Float64Var(&cfg.Contention, "contention", 0, "n streams take n^`X` times as long, and a prefill holds them up (default: no slowdown)")
 
 	for _, spec := range strings.Fields(getenv("FAKEENGINE_MODELS")) {
 		err = errors.Join(err, addModel(spec))
