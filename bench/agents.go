@@ -30,14 +30,15 @@ const (
 const agentsMethod = `Six agents share a system prompt of 12,000 tokens and take 15 turns each. In every turn, an agent adds 200 to 2,800 tokens,
 receives 200, and pauses for 0.1 to 0.9 s.
 
-The three engines have one slot each and a prompt cache of 100,000 tokens. They process prompts at 15,000, 4,500 and 2,000
-tokens/s, and generate about 500, 170 and 250 tokens/s, five times our estimate for real machines. "nginx hash" pins each
+Two [engines](#the-mock-engines) have four slots, and the third has one. They process prompts at 15,000, 4,500 and 2,000
+tokens/s, and generate about 500, 170 and 250 tokens/s for one stream, five times our estimate for real machines. "nginx hash" pins each
 conversation to one engine, using a header that real agents do not send. ollama-herd tells sessions apart by IP address,
 so each agent reaches it from its own. [Mock engines are unfair to it](#load-balancing) here too.`
 
-// agentEngine returns the arguments of an engine for agents.
-func agentEngine(prefill, tokenGap string) []string {
-	return []string{"-slots", "1", "-context", "131072", "-kept", "100000", "-length", "200", "-prefill", prefill, "-token-gap", tokenGap}
+var agentEngines = [][]string{
+	batching("-length", "200", "-prefill", "15000", "-token-gap", "2ms"),
+	batching("-length", "200", "-prefill", "4500", "-token-gap", "6ms"),
+	oneSlot("-length", "200", "-prefill", "2000", "-token-gap", "4ms"),
 }
 
 type message struct {

@@ -11,7 +11,6 @@ import (
 	"io"
 	"log"
 	"maps"
-	"math"
 	"math/rand/v2"
 	"net/http"
 	"os"
@@ -29,13 +28,10 @@ type client struct {
 	log    *log.Logger
 	sent   *sentPrompts
 	random *rand.Rand // gives the same texts on each setup
-	day    day
-	// mayBeCutOff says that a response may end early, because Ollama's default window is too small for the workload.
-	mayBeCutOff bool
-	paused      time.Duration
+	paused time.Duration
 }
 
-// play runs the workload's clients for the day, and fills in the result.
+// play runs the workload's clients, and fills in the result.
 func (h *household) play(ctx context.Context, result *dayResult) error {
 	file, err := os.Create(h.logOf("clients.log"))
 	if err != nil {
@@ -47,8 +43,7 @@ func (h *household) play(ctx context.Context, result *dayResult) error {
 
 	all := &client{
 		ctx: ctx, fail: fail, url: "http://" + h.machines[0].addr, log: log.New(file, "", log.Lmicroseconds),
-		sent: &sentPrompts{}, random: rand.New(rand.NewPCG(1, uint64(h.day))), day: h.day,
-		mayBeCutOff: h.setup == ollamaAlone && h.workload.windowByHand > 0,
+		sent: &sentPrompts{}, random: rand.New(rand.NewPCG(1, 0)),
 	}
 	waits := make([]time.Duration, len(h.workload.clients))
 	all.inThreads(len(waits), func(c *client, i int) {
@@ -90,17 +85,7 @@ type dayMessage struct {
 	ToolCalls []json.RawMessage `json:"tool_calls,omitempty"`
 }
 
-// varied returns a length, which on the second day is up to 15 % more or less.
-func (c *client) varied(length int) int {
-	if c.day == firstDay {
-		return length
-	}
-	return int(math.Round(float64(length) * (1 + mostVariation*(2*c.random.Float64()-1))))
-}
-
-const mostVariation = 0.15
-
-func (c *client) text(tokens int) string { return words(c.random, c.varied(tokens)) }
+func (c *client) text(tokens int) string { return words(c.random, tokens) }
 
 func (c *client) says(role string, tokens int) dayMessage {
 	return dayMessage{Role: role, Content: c.text(tokens)}
@@ -135,11 +120,8 @@ func (r dayRequest) body(tag string) object {
 	return body
 }
 
-// ask returns the response to a request, which must be complete unless mayBeCutOff.
+// ask returns the response to a request, which must be complete.
 func (c *client) ask(r dayRequest) dayMessage {
-	r.words = c.varied(r.words)
-	r.callWords = c.varied(r.callWords)
-
 	var texts []string
 	for _, m := range r.messages {
 		texts = append(texts, m.Content)
@@ -148,8 +130,7 @@ func (c *client) ask(r dayRequest) dayMessage {
 
 	response := readResponse(text)
 	gotWords := len(strings.Fields(response.Content))
-	isComplete := gotWords == r.words && len(response.ToolCalls) == min(r.callWords, 1)
-	if isCutOff := c.mayBeCutOff && bytes.Contains(text, []byte(`_reason":"length"`)); !isComplete && !isCutOff {
+	if gotWords != r.words || len(response.ToolCalls) != min(r.callWords, 1) {
 		c.fail(fmt.Errorf("got %d words and %d tool calls, want %d and %d: %s",
 			gotWords, len(response.ToolCalls), r.words, min(r.callWords, 1), text[max(len(text)-300, 0):]))
 	}
@@ -222,7 +203,6 @@ func (c *client) post(path string, body object) []byte {
 	}
 
 	took := time.Since(began)
-	c.sent.noteResponse(took)
 	c.log.Printf("%s model=%s bytes=%d status=%d seconds=%.2f node=%s id=%s", path, body["model"], len(encoded), response.StatusCode,
 		took.Seconds(), response.Header.Get("X-Ollamamax-Node"), response.Header.Get("X-Request-Id"))
 	return text

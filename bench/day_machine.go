@@ -50,12 +50,6 @@ func installDay(ctx context.Context, folder string) error {
 		commands = append(commands, []string{"python3", "e2e/field/gpu/model.py", folder + "/models", name, shape, chatTemplate})
 	}
 
-	// A twin's weights are the only large file in its folder.
-	const makeTwin = `python3 e2e/field/gpu/model.py "$0" twin "$1" && ln "$(find "$0/blobs" -type f -size +64k)" "$0.gguf"`
-	for _, shape := range []string{hybridTwin, slidingTwin} {
-		commands = append(commands, []string{"sh", "-c", makeTwin, filepath.Join(folder, shape), shape})
-	}
-
 	for _, command := range commands {
 		if output, err := exec.CommandContext(ctx, command[0], command[1:]...).CombinedOutput(); err != nil {
 			return fmt.Errorf("run %q: %w\n%s", command, err, output)
@@ -78,7 +72,6 @@ type household struct {
 	setup                   *setup
 	installed, folder, logs string
 	number                  int32 // gives its machines their addresses on loopback
-	day                     day
 	machines                []*machine
 }
 
@@ -103,10 +96,8 @@ func newHousehold(installed string, w dayWorkload, s *setup) *household {
 	}
 }
 
-// start switches the machines on for a day.
-func (h *household) start(ctx context.Context, d day) error {
-	h.day = d
-	h.machines = nil
+// start switches the machines on.
+func (h *household) start(ctx context.Context) error {
 	for _, hw := range h.setup.machines {
 		m, err := h.startMachine(ctx, hw)
 		if err == nil && h.setup.hasNodes {
@@ -129,9 +120,9 @@ func (h *household) stop() {
 
 func nodeProgram() string { return absolute(cmp.Or(*dayBinary, ".cache/bench/bin/ollamamax")) }
 
-// logOf returns the path of one of the day's logs.
+// logOf returns the path of one of the household's logs.
 func (h *household) logOf(name string) string {
-	return filepath.Join(h.logs, fmt.Sprintf("day%d-%s", h.day+1, name))
+	return filepath.Join(h.logs, name)
 }
 
 // startMachine adds a machine, and waits for its Ollama.
@@ -145,13 +136,7 @@ func (h *household) startMachine(ctx context.Context, hw hardware) (m *machine, 
 		return nil, err
 	}
 
-	settings := append([]string{"OLLAMA_HOST=" + m.addr, "SCRIPTED_PACE=" + hw.pace}, h.workload.settings...)
-	if h.setup == setByHand {
-		settings = append(settings, fmt.Sprint("OLLAMA_CONTEXT_LENGTH=", h.workload.windowByHand))
-	}
-	if h.workload.twin != "" {
-		settings = append(settings, "OLLAMA_NUM_PARALLEL=1", "SCRIPTED_TWIN="+filepath.Join(h.installed, h.workload.twin+".gguf"))
-	}
+	settings := []string{"OLLAMA_HOST=" + m.addr, "SCRIPTED_PACE=" + hw.pace}
 	vramMiB := 0
 	if hw.hasGPU {
 		vramMiB = h.workload.vramGiB << 10

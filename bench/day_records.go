@@ -11,13 +11,11 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 )
 
 // runnerRecord is a line of the scripted runner's log; see e2e/parity/scripted.
 type runnerRecord struct {
 	Event, Text string
-	Tokens      int
 	Sampling    struct {
 		MaxTokens int `json:"n_predict"`
 	}
@@ -44,9 +42,8 @@ func (h *household) records() (all []runnerRecord, err error) {
 
 // sentPrompts has the texts of each prompt, by the tag at its end.
 type sentPrompts struct {
-	mu      sync.Mutex
-	texts   map[string][]string
-	slowest time.Duration
+	mu    sync.Mutex
+	texts map[string][]string
 }
 
 var promptTag = regexp.MustCompile(` #\d+`)
@@ -63,21 +60,12 @@ func (s *sentPrompts) add(texts ...string) string {
 	return tag
 }
 
-func (s *sentPrompts) noteResponse(took time.Duration) {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	s.slowest = max(s.slowest, took)
-}
-
-// compare counts the loads, the processed tokens and the truncated prompts. A prompt is whole if it has reached a model, each time with all its texts.
+// compare counts the loads and the truncated prompts. A prompt is whole if it has reached a model, each time with all its texts.
 func (s *sentPrompts) compare(records []runnerRecord, result *dayResult) {
 	read := map[string][]string{}
 	for _, r := range records {
 		if r.Event == "load" {
 			result.loads++
-		}
-		if r.Event == "prefill" {
-			result.processed += r.Tokens
 		}
 
 		// A node sends the beginning of a prompt by itself to make a checkpoint. No client asks for only one token.
@@ -88,7 +76,6 @@ func (s *sentPrompts) compare(records []runnerRecord, result *dayResult) {
 		}
 	}
 
-	result.slowest = s.slowest
 	result.prompts = len(s.texts)
 	for tag, texts := range s.texts {
 		isTruncated := func(prompt string) bool { return !hasInOrder(prompt, texts) }

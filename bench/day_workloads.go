@@ -8,52 +8,25 @@ import (
 
 // dayWorkload is something that a household does with Ollama.
 type dayWorkload struct {
-	name         string
-	vramGiB      int
-	settings     []string        // of each Ollama
-	windowByHand int             // holds the prompts; 0 if Ollama's default window does
-	clients      []func(*client) // run side by side
-	changesHabit bool            // the second day is unlike the first
-	twin         string          // the shape of the tiny model whose cache stands for its model's; "" if any shared prefix is cached
+	name    string
+	vramGiB int
+	clients []func(*client) // run side by side
 }
 
 // dayModels has the shape of each model; see e2e/field/gpu/shapes.py.
-var dayModels = map[string]string{
-	"chat": "8b", "voice": "8b", "gemma": "gemma4-12b", "small": "1.5b", "embedder": "embedding",
-	"large": "14b", "edge": "gemma4-e4b", "gpt-oss": "gpt-oss-20b", "vision": "qwen3-vl-8b", "qwen": "qwen35-9b",
-}
-
-var (
-	fourSlots   = []string{"OLLAMA_NUM_PARALLEL=4"}
-	largeWindow = []string{"OLLAMA_CONTEXT_LENGTH=32768"}
-	soonExpires = []string{"OLLAMA_KEEP_ALIVE=10s"}
-)
-
-// untilExpired is a pause in which a model of soonExpires is unloaded.
-const untilExpired = 20 * time.Second
+var dayModels = map[string]string{"chat": "8b", "voice": "8b", "small": "1.5b", "embedder": "embedding"}
 
 var dayWorkloads = []dayWorkload{
-	{name: "a chat of ten turns, with a title, tags and follow-ups", vramGiB: 8, clients: clients(webChat(false))},
-	{name: "that chat with embeddings for RAG", vramGiB: 8, clients: clients(webChat(true))},
-	{name: "a chat of 7,000 tokens, and a 1.5B model after each turn", vramGiB: 8, windowByHand: 9216, clients: clients(documentChat("chat"))},
-	{name: "that chat with Gemma 4 12B and its draft model", vramGiB: 12, windowByHand: 9216, clients: clients(documentChat("gemma"))},
-	{name: "sub-agents at a default window of 32,768", vramGiB: 12, settings: largeWindow, clients: clients(leadAgent("chat"))},
-	{name: "sub-agents at 4,096, with four slots", vramGiB: 12, settings: fourSlots, windowByHand: 10240, clients: clients(leadAgent("chat"))},
+	{name: "a chat of ten turns with RAG, a title, tags and follow-ups", vramGiB: 8, clients: clients(webChat)},
+	{name: "a chat of 7,000 tokens, and a 1.5B model after each turn", vramGiB: 8, clients: clients(documentChat)},
+	{name: "an agent with four sub-agents", vramGiB: 12, clients: clients(leadAgent)},
 	{name: "autocompletion with `keep_alive` and cancellations, beside a chat", vramGiB: 12, clients: clients(editor, plainChat)},
 	{name: "a voice assistant with `keep_alive: -1` and `num_ctx`, and a chat with its model", vramGiB: 8, clients: clients(voiceAndChat("voice"))},
 	{name: "that assistant, and a chat whose model does not fit beside it", vramGiB: 8, clients: clients(voiceAndChat("chat"))},
-	{name: "rounds of four pure tool calls on four slots", vramGiB: 12, settings: fourSlots, clients: clients(toolRounds)},
-	{name: "a script with eight threads on one slot", vramGiB: 8, clients: clients(threadedScript)},
+	{name: "a script with eight threads", vramGiB: 8, clients: clients(threadedScript)},
 	{name: "an indexer with batches of 256 texts, beside a chat", vramGiB: 8, clients: clients(indexer, plainChat)},
-	{name: "a chat of 24 turns", vramGiB: 8, windowByHand: 10240, clients: clients(longChat)},
-	{
-		name: "three sessions with a document, between which the model expires", vramGiB: 12, settings: soonExpires, windowByHand: 16384,
-		clients: clients(sessions),
-	},
-	{name: "a document on the first day, and two models on the second", vramGiB: 12, clients: clients(documentThenTwoModels), changesHabit: true},
 	{name: "a chat beside a script whose model does not fit beside it", vramGiB: 8, clients: clients(plainChat, loop("voice", 16))},
 	{name: "two agents with such models", vramGiB: 8, clients: clients(loopingAgent("chat"), loopingAgent("voice"))},
-	{name: "two scripts with such models, and 40 requests each", vramGiB: 8, clients: clients(loop("chat", 40), loop("voice", 40))},
 }
 
 func clients(all ...func(*client)) []func(*client) { return all }
@@ -61,35 +34,28 @@ func clients(all ...func(*client)) []func(*client) { return all }
 // readingTime is a user's pause after a response.
 const readingTime = 3 * time.Second
 
-// webChat is like Open WebUI. Its last turns fill more than three quarters of Ollama's default window.
-func webChat(hasRAG bool) func(*client) {
-	return func(c *client) {
-		if hasRAG {
-			c.embed(20, 200)
+// webChat is like Open WebUI.
+func webChat(c *client) {
+	c.embed(20, 200)
+
+	var history []dayMessage
+	for turn := range 10 {
+		c.embed(1, 170)
+		passages := c.text(400)
+		history = append(history, dayMessage{Role: "user", Content: passages + c.text(170)})
+		response := c.ask(dayRequest{model: "chat", messages: history, words: 150})
+
+		// The retrieved passages do not stay in the history.
+		question := &history[len(history)-1]
+		question.Content = question.Content[len(passages):]
+		history = append(history, response)
+
+		c.summarize("chat", history, 6, 30) // follow-ups
+		if turn == 0 {
+			c.summarize("chat", history, 2, 10) // the title
+			c.summarize("chat", history, 6, 15) // tags
 		}
-
-		var history []dayMessage
-		for turn := range 10 {
-			passages := ""
-			if hasRAG {
-				c.embed(1, 170)
-				passages = c.text(400)
-			}
-			history = append(history, dayMessage{Role: "user", Content: passages + c.text(170)})
-			response := c.ask(dayRequest{model: "chat", messages: history, words: 150})
-
-			// The retrieved passages do not stay in the history.
-			question := &history[len(history)-1]
-			question.Content = question.Content[len(passages):]
-			history = append(history, response)
-
-			c.summarize("chat", history, 6, 30) // follow-ups
-			if turn == 0 {
-				c.summarize("chat", history, 2, 10) // the title
-				c.summarize("chat", history, 6, 15) // tags
-			}
-			c.pause(readingTime)
-		}
+		c.pause(readingTime)
 	}
 }
 
@@ -116,33 +82,29 @@ func plainChat(c *client) {
 	}
 }
 
-func documentChat(model string) func(*client) {
-	return func(c *client) {
-		history := []dayMessage{c.says("user", 6950), c.says("assistant", 10)}
-		for range 6 {
-			history = c.chatTurn(model, history)
-			c.summarize("small", history, 2, 10)
-			c.pause(readingTime)
-		}
+func documentChat(c *client) {
+	history := []dayMessage{c.says("user", 6950), c.says("assistant", 10)}
+	for range 6 {
+		history = c.chatTurn("chat", history)
+		c.summarize("small", history, 2, 10)
+		c.pause(readingTime)
 	}
 }
 
 // leadAgent works, waits for four sub-agents, and works on. Its prompts grow from 5,000 to 9,000 tokens, and theirs from 3,000 to 4,500.
-func leadAgent(model string) func(*client) {
-	return func(c *client) {
-		history := c.agentTurns(model, []dayMessage{c.says("system", 5000), c.says("user", 100)})
+func leadAgent(c *client) {
+	history := c.agentTurns([]dayMessage{c.says("system", 5000), c.says("user", 100)})
 
-		system := c.says("system", 2900)
-		c.inThreads(4, func(sub *client, _ int) { sub.agentTurns(model, []dayMessage{system, sub.says("user", 100)}) })
+	system := c.says("system", 2900)
+	c.inThreads(4, func(sub *client, _ int) { sub.agentTurns([]dayMessage{system, sub.says("user", 100)}) })
 
-		c.agentTurns(model, history)
-	}
+	c.agentTurns(history)
 }
 
 // agentTurns adds three tool calls and their results to a session, in OpenAI's API format.
-func (c *client) agentTurns(model string, history []dayMessage) []dayMessage {
+func (c *client) agentTurns(history []dayMessage) []dayMessage {
 	for range 3 {
-		response := c.ask(dayRequest{path: "/v1/chat/completions", model: model, messages: history, words: 30, callWords: 50})
+		response := c.ask(dayRequest{path: "/v1/chat/completions", model: "chat", messages: history, words: 30, callWords: 50})
 		history = append(history, response, c.says("tool", 620))
 	}
 	return history
@@ -189,16 +151,6 @@ func (c *client) voiceCommand(model string, devices dayMessage) {
 	})
 }
 
-// toolRounds gets responses that consist of one tool call, so Ollama sends nothing until each is complete.
-func toolRounds(c *client) {
-	for range 8 {
-		c.inThreads(4, func(sub *client, i int) {
-			sub.ask(dayRequest{model: "chat", messages: []dayMessage{sub.says("user", 100)}, callWords: 100 + 20*i})
-		})
-		c.pause(time.Second)
-	}
-}
-
 func threadedScript(c *client) {
 	c.inThreads(8, func(thread *client, _ int) { loop("chat", 4)(thread) })
 }
@@ -224,48 +176,6 @@ func loopingAgent(model string) func(*client) {
 			history = append(history, response, c.says("tool", 100))
 			c.pause(200 * time.Millisecond)
 		}
-	}
-}
-
-// longChat grows to 7,700 tokens.
-func longChat(c *client) {
-	var history []dayMessage
-	for range 24 {
-		history = append(history, c.says("user", 170))
-		history = append(history, c.ask(dayRequest{model: "chat", messages: history, words: 150}))
-		c.pause(time.Second)
-	}
-}
-
-// session begins with a short question, and goes on with a document.
-func (c *client) session(model string, document, turns int) {
-	c.chatTurn(model, nil)
-	history := []dayMessage{c.says("user", document), c.says("assistant", 10)}
-	for range turns {
-		c.pause(readingTime)
-		history = c.chatTurn(model, history)
-	}
-}
-
-func sessions(c *client) {
-	for range 3 {
-		c.session("chat", 10000, 2)
-		c.pause(untilExpired)
-	}
-}
-
-// documentThenTwoModels teaches the node a window that leaves no room for the next day's second model.
-func documentThenTwoModels(c *client) {
-	if c.day == firstDay {
-		c.session("chat", 20000, 2)
-		return
-	}
-
-	var history []dayMessage
-	for range 4 {
-		history = c.chatTurn("chat", history)
-		c.summarize("edge", history, 2, 10)
-		c.pause(readingTime)
 	}
 }
 

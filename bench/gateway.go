@@ -29,7 +29,6 @@ const (
 	second    = "OllamaMax, two nodes" // the entry node lacks the model, and forwards each request to another node
 	nginxHash = "nginx hash"           // keeps each conversation on one engine
 	takenPort = "OllamaMax, port 11434"
-	unpaused  = "OllamaMax without pausing"
 )
 
 var gateways = []string{direct, ollamamax, takenPort, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
@@ -158,7 +157,7 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 		err = s.herd(ctx, g, engines, w)
 	case takenPort:
 		err = s.behindProxy(ctx, g, engines)
-	case ollamamax, second, unpaused:
+	case ollamamax, second:
 		err = s.cluster(g, engines, w.name == slowStreams)
 	default:
 		g.addr = freeAddr()
@@ -208,7 +207,7 @@ func (s *stage) cluster(g *gateway, engines []string, unlimited bool) error {
 			}
 			args = append(args, "--join", strings.TrimSpace(string(token)))
 		}
-		values := map[string]any{"Unlimited": unlimited, "Unpaused": g.name == unpaused}
+		values := map[string]any{"Unlimited": unlimited}
 		id, err := s.run(addr, "ollamamax", "config.yaml", values, args...)
 		if err != nil {
 			return err

@@ -32,7 +32,10 @@ func (s *stage) herd(ctx context.Context, g *gateway, engines []string, w worklo
 			return err
 		}
 		name := fmt.Sprint("node-", i)
-		slots := w.engines[i][slices.Index(w.engines[i], "-slots")+1]
+		slots := "4"
+		if at := slices.Index(w.engines[i], "-slots"); at >= 0 {
+			slots = w.engines[i][at+1]
+		}
 		env := []string{"FLEET_NODE_DATA_DIR=" + filepath.Join(s.dir, name), "OLLAMA_NUM_PARALLEL=" + slots}
 		err := s.runHerd(g, env, "herd-node", "--node-id", name, "--ollama-host", "http://"+engine, "--router-url", "http://"+g.addr)
 		if err != nil {

@@ -7,7 +7,6 @@ import (
 	"errors"
 	"fmt"
 	"log"
-	"math"
 	"math/rand/v2"
 	"net/http"
 	"slices"
@@ -16,111 +15,107 @@ import (
 	"time"
 )
 
-// A background job keeps the only slot busy, and a user asks short questions.
+// A background job keeps an engine busy, and a user asks short questions. job_workloads.go has the jobs.
 const (
-	jobResponses    = 4
-	jobPromptTokens = 2000
-	jobTokens       = 1900
-	questionTokens  = 30 // of the prompt, and of the response
-	questionGap     = 30 * time.Second
-	idleQuestions   = 5
+	questionTokens = 30 // of the prompt, and of the response
+	questionGap    = 30 * time.Second
+
+	// The gates.
+	longestDelay = time.Second
+	largestRatio = 1.15
 )
 
-const jobsMethod = `One engine has one slot, processes prompts at 900 tokens/s, and takes 30 ms per generated token. A job with ` + "`X-Priority: low`" + `
-sends four requests, one after the other. Each has a prompt of 2,000 tokens and a streamed response of 1,900, and takes about
-a minute. Until the job ends, a question of 30 tokens with a response of 30 arrives every 30 s, the first after 15 s.
+const jobsMethod = `A job with ` + "`X-Priority: low`" + ` keeps one [engine](#the-mock-engines) busy for about 200 s. Meanwhile a question of 30 tokens with a response
+of 30 arrives every 30 s. The engine processes 900 prompt tokens/s, takes 30 ms per token for one stream, and loads a model in 3 s. It has memory for one model,
+so a question for a second model evicts the job's model and its cache. The programs' requests have their real form, but the lengths are our own choice.
 
-The question's delay is the 95th percentile of its time to first token, minus the median on the idle engine without a gateway.
-With so few questions, that is the slowest one. A response that will end within a second is not paused, so a question can wait
-that long. "Without pausing" is ` + "`gateway: {resume: {pause: false}}`" + `; the benchmark fails if the pauses change the job's text.
-With a prompt cache, the engine keeps the job's prompt during a question. Without one, it processes the prompt and the
-generated text again after each pause. All gateways run once, side by side, each with its own engine. Lower is better.`
+| Job | Request | Prompt tokens | Response tokens |
+|---|---|---:|---|
+| A script with eight threads | ` + "`/api/chat`" + `, streamed | 200 | 500 |
+| A script with one thread | ` + "`/api/chat`" + `, streamed | 2,000 | 1,900 |
+| Karakeep | ` + "`/api/generate`" + `, streamed, with a schema and ` + "`num_ctx`" + ` | 1,500 | 300 |
+| Home Assistant's AI task | ` + "`/api/chat`" + `, streamed, with a schema and ` + "`num_ctx`" + ` | 1,000 | 900, of which 600 are thinking |
+| paperless-ngx | ` + "`/api/chat`" + `, one body, with a schema | 3,000 | 600 |
+| Frigate | ` + "`/api/generate`" + `, one body, with a picture | 1,000 | 500, of which 300 are thinking |
 
-var jobGateways = []string{ollamamax, unpaused, direct, "nginx", herd}
+The delay is the slowest question's time to first token, minus the median on the idle engine, which includes a second model's load. Lower is better.
+The benchmark fails if a node's delay exceeds 1 s, if a pause changes a response, or if the job takes more than 1.15 times its time with the engine alone,
+plus one load for each question to a second model. The mock always finishes JSON without a grammar, and stops at once when it is cancelled. A real model may
+[have to start over](../internal/schedule/README.md#pausing-background-jobs), and a real engine first ends its step of a prefill.`
 
-var jobWorkloads = []workload{
-	{name: "with a prompt cache", models: m, engines: [][]string{jobEngine("100000")}},
-	{name: "without a prompt cache", models: m, engines: [][]string{jobEngine("0")}},
-}
-
-func jobEngine(kept string) []string {
-	return []string{"-slots", "1", "-context", "8192", "-kept", kept, "-prefill", "900", "-token-gap", "30ms"}
-}
-
-// jobRun is the result of one gateway. Its times are in seconds.
+// jobRun is the result of a job with one gateway. Its times are in seconds.
 type jobRun struct {
 	idle, busy []float64 // to the first token of each question, before and during the job
 	total      float64   // of the job
 	text       string    // of the job
 }
 
-// measureJobs returns the table of the section on background jobs.
+// measureJobs returns the table of the section, or an error with the table if a row fails its gate.
 func measureJobs(ctx context.Context) (string, error) {
 	s, err := newStage()
 	if err != nil {
 		return "", err
 	}
 	defer s.close()
-	var started []*gateway
-	for _, w := range jobWorkloads {
-		for _, name := range jobGateways {
-			g, err := s.start(ctx, name, w)
+
+	alone, node := make([]jobRun, len(jobs)), make([]jobRun, len(jobs))
+	var runs []func() error
+	for i, j := range jobs {
+		for name, run := range map[string]*jobRun{direct: &alone[i], ollamamax: &node[i]} {
+			g, err := s.start(ctx, name, j.workload())
 			if err != nil {
 				return "", fmt.Errorf("start %s: %w", name, err)
 			}
-			started = append(started, g)
+			runs = append(runs, func() error { return run.measure(ctx, g, j) })
 		}
 	}
-	log.Print("background jobs: this takes about five minutes")
-	runs, errs := make([]jobRun, len(started)), make([]error, len(started))
+
+	log.Print("background jobs: this takes about six minutes")
+	errs := make([]error, len(runs))
 	var running sync.WaitGroup
-	for i, g := range started {
-		running.Go(func() {
-			if err := runs[i].measure(ctx, g); err != nil {
-				errs[i] = fmt.Errorf("%s: %w", g.name, err)
-			}
-		})
+	for i, run := range runs {
+		running.Go(func() { errs[i] = run() })
 	}
 	running.Wait()
 	if err := errors.Join(errs...); err != nil {
 		return "", err
 	}
-	return jobsTable(runs)
+	return jobsTable(alone, node)
 }
 
-// measure asks questions of the idle engine, and then beside the job. All gateways get the same prompts.
-func (r *jobRun) measure(ctx context.Context, g *gateway) error {
+// measure asks questions of the idle engine, each after a request for the job's model, and then beside the job.
+func (r *jobRun) measure(ctx context.Context, g *gateway, j job) error {
 	random := rand.New(rand.NewPCG(1, 0))
-	for range idleQuestions {
-		response, err := g.complete(ctx, words(random, questionTokens), questionTokens, nil)
+	ask := func(prompt string) (reply, error) { return g.question(ctx, j.askedModel, prompt) }
+	for range 3 {
+		if err := g.waitUntilReady(ctx, jobModel); err != nil {
+			return err
+		}
+		response, err := ask(words(random, questionTokens))
 		if err != nil {
 			return err
 		}
 		r.idle = append(r.idle, response.firstToken.Seconds())
 	}
+	if err := g.waitUntilReady(ctx, jobModel); err != nil {
+		return err
+	}
+
 	jobEnded := make(chan struct{})
 	var jobErr error
 	go func() {
 		defer close(jobEnded)
-		jobErr = r.runJob(ctx, g)
+		began := time.Now()
+		r.text, jobErr = j.run(ctx, g)
+		r.total = time.Since(began).Seconds()
 	}()
-	ask := func(prompt string) (reply, error) { return g.complete(ctx, prompt, questionTokens, nil) }
 	err := r.askUntil(ask, random, jobEnded)
 	return errors.Join(jobErr, err)
 }
 
-func (r *jobRun) runJob(ctx context.Context, g *gateway) error {
-	random := rand.New(rand.NewPCG(2, 0))
-	began := time.Now()
-	for range jobResponses {
-		response, err := g.complete(ctx, words(random, jobPromptTokens), jobTokens, http.Header{"X-Priority": {"low"}})
-		if err != nil {
-			return fmt.Errorf("the job: %w", err)
-		}
-		r.text += response.text
-	}
-	r.total = time.Since(began).Seconds()
-	return nil
+func (g *gateway) question(ctx context.Context, model, prompt string) (reply, error) {
+	request := object{"model": model, "messages": []message{{"user", prompt}}, "think": false, "options": object{"num_predict": questionTokens}}
+	return g.chat(ctx, http.DefaultClient, request, nil)
 }
 
 // askUntil asks questions on schedule, even while earlier ones wait. It returns when the job and all questions have ended.
@@ -145,40 +140,36 @@ func (r *jobRun) askUntil(ask func(prompt string) (reply, error), random *rand.R
 	}
 }
 
-// complete asks for so many tokens at temperature 0.
-func (g *gateway) complete(ctx context.Context, prompt string, tokens int, header http.Header) (reply, error) {
-	request := map[string]any{
-		"model":    "m",
-		"messages": []message{{"user", prompt}},
-		"options":  map[string]int{"temperature": 0, "num_predict": tokens},
-	}
-	return g.chat(ctx, http.DefaultClient, request, header)
-}
-
-// jobsTable formats the runs, which are ordered by workload and then by gateway.
-func jobsTable(all []jobRun) (string, error) {
+func jobsTable(allAlone, allWithNode []jobRun) (string, error) {
 	var table strings.Builder
-	table.WriteString("| Engine | Gateway | Questions | Question's delay, s | Job's time, s | Divided by its time without pausing |\n")
-	table.WriteString("|---|---|---:|---:|---:|---:|\n")
-	for i, w := range jobWorkloads {
-		runs := all[i*len(jobGateways):]
-		of := func(name string) jobRun { return runs[slices.Index(jobGateways, name)] }
-		if of(ollamamax).text != of(unpaused).text {
-			return "", fmt.Errorf("%s: the pauses have changed the job's text", w.name)
+	var errs []error
+	table.WriteString("| Job | Slots | Questions ask | Delay with the engine alone, s | Through a node, s " +
+		"| Job's time with the engine alone, s | Through a node ÷ alone |\n")
+	table.WriteString("|---|---:|---|---:|---:|---:|---:|\n")
+	for i, j := range jobs {
+		alone, node := allAlone[i], allWithNode[i]
+		log.Printf("%s: seconds to the first token of each question: %.2f", j.name, node.busy)
+		asked, reloads := "the same model", 0.0
+		if j.askedModel == secondModel {
+			asked = "a second model"
+			reloads = float64(len(node.busy)) * jobLoadTime.Seconds()
 		}
-		for _, name := range jobGateways {
-			r := of(name)
-			log.Printf("%s, %s: seconds to the first token of each question: %.2f", w.name, name, r.busy)
-			delay := percentile(r.busy, 95) - median(of(direct).idle)
-			ratio := r.total / of(unpaused).total
-			fmt.Fprintf(&table, "| %s | %s | %d | %.3f | %.1f | %.3f |\n", w.name, name, len(r.busy), delay, r.total, ratio)
+
+		idle := median(alone.idle)
+		delay := slices.Max(node.busy) - idle
+		fmt.Fprintf(&table, "| %s | %d | %s | %.1f | %.2f | %.0f | %.2f |\n",
+			j.name, j.slots, asked, slices.Max(alone.busy)-idle, delay, alone.total, node.total/alone.total)
+
+		if node.text != alone.text {
+			errs = append(errs, fmt.Errorf("%s: the pauses have changed a response", j.name))
 		}
+		if ratio := node.total / (alone.total + reloads); delay > longestDelay.Seconds() || ratio > largestRatio {
+			errs = append(errs, fmt.Errorf("%s: got a delay of %.2f s and a ratio of %.3f, want at most %v and %v",
+				j.name, delay, ratio, longestDelay, largestRatio))
+		}
+	}
+	if err := errors.Join(errs...); err != nil {
+		return "", fmt.Errorf("%w\n%s", err, &table)
 	}
 	return table.String(), nil
-}
-
-// percentile uses the nearest-rank method.
-func percentile(values []float64, percent float64) float64 {
-	rank := int(math.Ceil(percent * float64(len(values)) / 100))
-	return slices.Sorted(slices.Values(values))[rank-1]
 }

@@ -13,6 +13,7 @@ import (
 	"flag"
 	"fmt"
 	"log"
+	"math/rand/v2"
 	"net/http"
 	"os"
 	"os/signal"
@@ -30,6 +31,7 @@ type workload struct {
 	name    string
 	clients int
 	tokens  int
+	prompt  int // tokens of a random prompt; 0 means a fixed, short one
 	stream  bool
 	models  []string   // requested in turn
 	engines [][]string // arguments of each fake engine
@@ -43,10 +45,11 @@ type workload struct {
 
 var (
 	fast     = [][]string{{"-slots", "32", "-queue", "8192"}}
-	small    = []string{"-slots", "2", "-first-token", "50ms", "-token-gap", "10ms", "-memory", "1", "-load-time", "2s"}
-	quick    = []string{"-slots", "1", "-first-token", "50ms", "-token-gap", "10ms"}
-	medium   = []string{"-slots", "1", "-first-token", "100ms", "-token-gap", "20ms"}
-	sluggish = []string{"-slots", "2", "-first-token", "200ms", "-token-gap", "60ms"}
+	quick    = batching("-prefill", "3000", "-token-gap", "10ms")
+	medium   = batching("-prefill", "1500", "-token-gap", "20ms")
+	sluggish = oneSlot("-prefill", "500", "-token-gap", "60ms")
+	swapping = []string{"-prefill", "3000", "-token-gap", "10ms", "-memory", "1", "-load-time", "2s"}
+	small    = [][]string{batching(swapping...), batching(swapping...), oneSlot(swapping...)}
 	m        = []string{"m"}
 
 	workloads = []workload{
@@ -61,25 +64,24 @@ var (
 			engines: [][]string{{"-slots", "4096", "-token-gap", "1s"}}, window: 5 * time.Second,
 		},
 		{
-			name: "three unequal nodes", clients: 6, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true,
+			name: "three unequal nodes", clients: 6, prompt: 500, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true,
 			engines: [][]string{quick, medium, sluggish},
 		},
 		{
-			name: "one user, unequal nodes", clients: 1, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true,
+			name: "one user, unequal nodes", clients: 1, prompt: 500, tokens: 50, stream: true, models: m, window: 30 * time.Second, choice: true,
 			engines: [][]string{medium, quick, sluggish}, fastest: 1,
 		},
 		{
-			name: "more models than memory", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c"},
-			window: 30 * time.Second, choice: true,
-			engines: [][]string{small, small, small},
+			name: "more models than memory", clients: 5, prompt: 200, tokens: 30, stream: true, models: []string{"a", "b", "c"},
+			window: 30 * time.Second, choice: true, engines: small,
 		},
 		{
-			name: "more models than nodes", clients: 5, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
-			choice: true, engines: [][]string{small, small, small},
+			name: "more models than nodes", clients: 5, prompt: 200, tokens: 30, stream: true, models: []string{"a", "b", "c", "d"}, window: 30 * time.Second,
+			choice: true, engines: small,
 		},
 		{
 			name: codingAgents, clients: 6, models: m, choice: true,
-			engines: [][]string{agentEngine("15000", "2ms"), agentEngine("4500", "6ms"), agentEngine("2000", "4ms")},
+			engines: agentEngines,
 		},
 	}
 )
@@ -87,7 +89,20 @@ var (
 const (
 	slowStreams  = "2,000 slow streams"
 	codingAgents = "six coding agents"
+
+	// promptCache is how many tokens of an 8B model fit into the 8 GiB of RAM in which llama.cpp keeps earlier prompts.
+	promptCache = "65536"
 )
+
+// batching returns the arguments of an engine like Ollama on a large GPU: four slots in one KV cache, which share one batch.
+func batching(more ...string) []string {
+	return append([]string{"-vram", "40", "-contention", "0.5", "-kept", promptCache}, more...)
+}
+
+// oneSlot returns the arguments of an engine like Ollama with a model that does not get four slots.
+func oneSlot(more ...string) []string {
+	return append([]string{"-slots", "1", "-context", "131072", "-kept", promptCache}, more...)
+}
 
 // figures has the results of one gateway in one round.
 type figures struct {
@@ -133,7 +148,7 @@ func main() {
 		if s.isolated != isIsolated {
 			continue
 		}
-		isForPage := *rounds > 1 && chosen.MatchString(s.title) && isOrdinaryRun()
+		isForPage := *rounds > 1 && chosen.MatchString(s.title) && *dayBinary == ""
 		if err := s.measure(ctx, isForPage); err != nil {
 			log.Fatal(err)
 		}
@@ -244,11 +259,16 @@ func (w workload) load(ctx context.Context, g *gateway, round int) (figures, err
 	}
 	var turn atomic.Int64
 	targets := func(t *vegeta.Target) error {
-		model := w.models[int(turn.Add(1))%len(w.models)]
+		number := turn.Add(1)
+		model := w.models[int(number)%len(w.models)]
+		prompt := "Why is the sky blue?"
+		if w.prompt > 0 {
+			prompt = words(rand.New(rand.NewPCG(uint64(round), uint64(number))), w.prompt)
+		}
 		*t = vegeta.Target{
 			Method: http.MethodPost, URL: "http://" + g.addr + "/api/generate",
-			Body: fmt.Appendf(nil, `{"model":%q,"prompt":"Why is the sky blue?","stream":%v,"options":{"num_predict":%d}}`,
-				model, w.stream, w.tokens),
+			Body: fmt.Appendf(nil, `{"model":%q,"prompt":%q,"stream":%v,"options":{"num_predict":%d}}`,
+				model, prompt, w.stream, w.tokens),
 		}
 		return nil
 	}

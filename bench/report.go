@@ -36,15 +36,15 @@ var detailTables = []table{
 }
 
 const (
-	choiceMethod = `Mean seconds to a complete response, with three engines. Lower is better. Each client sends its next request as soon as it
+	choiceMethod = `Mean seconds to a complete response, with three [engines](#the-mock-engines). Lower is better. Each client sends its next request as soon as it
 has a response. With "fastest machine alone", the clients talk directly to the fastest engine.
 
-- *Three unequal nodes*: six clients request 50 tokens from one model. The engines take 10, 20 and 60 ms per token. The
-  slowest has two slots, and the others have one.
+- *Three unequal nodes*: six clients send new prompts of 500 tokens to one model, and request 50 tokens. The engines process 3,000, 1,500
+  and 500 prompt tokens/s, and take 10, 20 and 60 ms per token for one stream. The slowest has one slot, and the others have four.
 - *One user, unequal nodes*: the same, with one client. The 20 ms engine comes first in every gateway's list, and is on
   OllamaMax's entry node, so a gateway has to find the fastest one.
-- *More models than memory*: five clients cycle through three models, requesting 30 tokens at 10 ms each. Each engine has two
-  slots and memory for one model, and takes 2 s to load another.
+- *More models than memory*: five clients cycle through three models, with prompts of 200 tokens and responses of 30. All engines are as
+  fast as the fastest above, have memory for one model, and take 2 s to load another. Two have four slots, and the third has one.
 - *More models than nodes*: the same, with four models.
 
 ` + herdCaveat

@@ -21,10 +21,7 @@ type section struct {
 
 var sections = []section{
 	{title: dayTitle, method: dayMethod, table: measureDay, isolated: true},
-	{title: checkpointsTitle, method: checkpointsMethod, table: measureCheckpoints, isolated: true},
 	{title: "Background jobs", method: jobsMethod, table: measureJobs, isolated: true},
-	{title: "Jobs of home programs", method: homeJobsMethod, table: measureHomeJobs, isolated: true},
-	{title: "Reranking", method: rerankMethod, table: measureReranking, isolated: true},
 	{title: "Random workloads", method: randomMethod, table: printedBy("workloads", "FIRST=900001", "SEEDS=300", "NODES=")},
 	{title: "Idle nodes", method: idleMethod, table: printedBy("idle")},
 }
@@ -45,13 +42,10 @@ The clairvoyant scheduler knows every speed, cache and response length, and has 
 const idleMethod = `Three nodes run on a LAN, each beside a real Ollama with one model, and nobody uses them. Each figure is the median of three
 minutes. Wake-ups are the voluntary context switches of all threads, and traffic includes the Ethernet headers. mDNS is off.`
 
-// matches reports whether the section is chosen. Only the ordinary days can be chosen in part, by the names of their rows.
+// matches reports whether the section is chosen. Only the ordinary day can be chosen in part, by the names of its rows.
 func (s section) matches(chosen *regexp.Regexp) bool {
 	if s.title == dayTitle {
 		return len(chosenDay(chosen)) > 0
-	}
-	if s.title == checkpointsTitle {
-		return len(chosenCheckpoints(chosen)) > 0
 	}
 	return chosen.MatchString(s.title)
 }

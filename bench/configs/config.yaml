@@ -1,3 +1,2 @@
 p2p: {mdns: false}
 {{if .Unlimited}}engine: {slots: 4096}{{end}}
-{{if .Unpaused}}gateway: {resume: {pause: false}}{{end}}

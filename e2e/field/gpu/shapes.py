@@ -302,11 +302,6 @@ def xlm_roberta_reranker(s: Sizes, context: int) -> File:
     return File("bert", metadata, tensors + blocks(s.layers, lambda _: layer), s.vocabulary, {"model": "t5", "token_type_count": 1})
 
 
-def in_f32(file: File) -> File:
-    """The quantized types need widths that are multiples of 256."""
-    return replace(file, tensors=[(name, F32, *lengths) for name, _, *lengths in file.tensors])
-
-
 SHAPES = {
     "small": Model(dense("llama", Sizes(8, 512, 2048, 4, 2, 128))),
     "embedding": Model(dense("llama", Sizes(12, 1024, 4096, 8, 8, 128), {"pooling_type": 1, "context_length": 2048})),
@@ -348,12 +343,4 @@ SHAPES = {
     "qwen3-vl-8b": qwen3_vl(Sizes(36, 4096, 12288, 32, 8, 128, 151936)),
     # XLM-RoBERTa large, with a trained context length of 8,192 tokens.
     "bge-reranker-v2-m3": Model(xlm_roberta_reranker(Sizes(24, 1024, 4096, 16, 16, 64, 250002), context=8192)),
-    # About the sizes of Qwen3.5 9B, without its encoder for pictures. They are not confirmed.
-    "qwen35-9b": Model(qwen35(Sizes(33, 4096, 12288, 16, 4, 256, 248320), state=128, groups=16, rank=32)),
-    #
-    # Twins are so small that they can process every prompt of a benchmark; see e2e/parity/scripted/twin.go.
-    "hybrid-twin": Model(in_f32(qwen35(Sizes(5, 32, 32, 1, 1, 64, 4096), state=16, groups=1, rank=1))),
-    "sliding-twin": Model(
-        in_f32(dense("gemma3", Sizes(2, 32, 32, 1, 1, 32, 4096), {"attention.sliding_window": 1024, "attention.sliding_window_pattern": 2}))
-    ),
 }

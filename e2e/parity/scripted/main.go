@@ -7,7 +7,6 @@
 // window, and tells Ollama where the model is loaded. Models that are kept off the GPU get none, nor do embedding models without a pace.
 //
 // With SCRIPTED_PACE, loads and tokens take time, and the prompt sets the length of the response; see pace.go.
-// With SCRIPTED_TWIN too, llama.cpp decides how much of a prompt is cached; see twin.go.
 package main
 
 import (
@@ -57,9 +56,6 @@ func main() {
 	} else if s.isFitted {
 		s.window = window
 	}
-	if s.twin, err = startTwin(realServer, args, s.window); err != nil {
-		log.Fatal(err)
-	}
 	if s.pace != nil {
 		time.Sleep(time.Until(s.pace.loadedAt))
 	}
@@ -81,7 +77,6 @@ type server struct {
 	isFitted     bool
 	sharesCache  bool
 	pace         *pace // nil without SCRIPTED_PACE
-	twin         *twin // nil without SCRIPTED_TWIN
 
 	mu       sync.Mutex
 	log      *json.Encoder

@@ -4,13 +4,14 @@ import (
 	"context"
 	"fmt"
 	"log"
+	"math"
 	"net/http"
 	"os"
 	"regexp"
 	"slices"
 	"strconv"
-	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tidwall/gjson"
@@ -20,14 +21,20 @@ const (
 	referenceBytes   = 4.63e9 // of the weights whose load time is given: an 8B model
 	cpuSlowdown      = 6      // of a layer that does not fit on the GPU
 	embeddingSpeedup = 5      // over the prefill of a chat model
-	prefillBatch     = 512
+	prefillBatch     = 2048   // tokens in one step
+	contention       = 0.5    // with n streams, each token takes n to this power times as long
 	cachedPrompts    = 8
 )
 
-// pace makes the runner take as long as a real one, for benchmarks. Slots do not slow each other down.
+// pace makes the runner take as long as a real one, for benchmarks. Its slots share one
+// batch: they slow each other down, and each step of a prefill holds up all streams.
 type pace struct {
 	loadedAt            time.Time
 	prefill, generation float64 // tokens per second
+
+	prefilling sync.Mutex                // prompts are processed one after the other
+	stepEnds   atomic.Pointer[time.Time] // of the latest step of a prefill
+	streams    atomic.Int32
 
 	mu       sync.Mutex
 	cpuShare float64    // of the layers, on a machine with a GPU
@@ -42,6 +49,7 @@ func newPace(weights string) *pace {
 	}
 
 	p := &pace{}
+	p.stepEnds.Store(new(time.Time))
 	var loadSeconds float64
 	if _, err := fmt.Sscan(setting, &loadSeconds, &p.prefill, &p.generation); err != nil {
 		log.Fatal("read SCRIPTED_PACE: ", err)
@@ -107,6 +115,35 @@ func (p *pace) remember(tokens []string) {
 	p.cache = p.cache[max(len(p.cache)-cachedPrompts, 0):]
 }
 
+// process waits for its turn, and processes a prompt until it is complete or its client has left.
+// It returns how many tokens were cached before, and how many are cached afterwards.
+func (p *pace) process(ctx context.Context, prompt []string) (cached, processed int) {
+	p.prefilling.Lock()
+	defer p.prefilling.Unlock()
+
+	began := time.Now()
+	cached = p.cached(prompt)
+	for processed = cached; processed < len(prompt) && ctx.Err() == nil; {
+		processed = min(processed+prefillBatch, len(prompt))
+		ends := began.Add(p.timeFor(processed-cached, p.prefill))
+		p.stepEnds.Store(&ends)
+		time.Sleep(time.Until(ends))
+	}
+
+	// llama.cpp can copy a prefix from a slot that is still generating.
+	p.remember(prompt[:processed])
+	return cached, processed
+}
+
+// nextToken returns when a stream's next token is due.
+func (p *pace) nextToken(last time.Time) time.Time {
+	if stepEnds := *p.stepEnds.Load(); stepEnds.After(last) {
+		last = stepEnds
+	}
+	slowdown := math.Pow(float64(p.streams.Load()), contention)
+	return last.Add(p.timeFor(1, p.generation/slowdown))
+}
+
 // completeAtPace streams the response to an accepted prompt. Each step has a deadline, so a late wake-up does not delay the later ones.
 func (s *server) completeAtPace(ctx context.Context, w http.ResponseWriter, q gjson.Result, text string) {
 	p := s.pace
@@ -123,31 +160,24 @@ func (s *server) completeAtPace(ctx context.Context, w http.ResponseWriter, q gj
 	}
 
 	began := time.Now()
-	cached := p.cached(prompt)
-	if s.twin != nil {
-		cached = s.twin.complete(s.encode(text), s.encode(strings.Join(response, "")), stop == "limit")
-	}
-	known := prompt[:cached]
+	cached, processed := p.process(ctx, prompt)
+	s.record(entry{Event: "prefill", Tokens: processed - cached})
+	known := slices.Clone(prompt[:processed])
 	defer func() { p.remember(known) }()
 
-	for len(known) < len(prompt) && ctx.Err() == nil {
-		known = prompt[:min(len(known)+prefillBatch, len(prompt))]
-		time.Sleep(time.Until(began.Add(p.timeFor(len(known)-cached, p.prefill))))
-	}
-	s.record(entry{Event: "prefill", Tokens: len(known) - cached})
-
+	p.streams.Add(1)
+	defer p.streams.Add(-1)
 	prefilled := time.Now()
-	if s.twin != nil { // the time that the twin took is no part of the simulation, so the first tokens make up for it
-		prefilled = began.Add(p.timeFor(len(known)-cached, p.prefill))
-	}
-	for sent, token := range response {
+	due := prefilled
+	for _, token := range response {
 		if ctx.Err() != nil {
 			return
 		}
 		sendEvent(w, object{"content": token, "stop": false})
 		_ = http.NewResponseController(w).Flush() // ctx ends if Ollama has left
 		known = append(known, split(token)...)
-		time.Sleep(time.Until(prefilled.Add(p.timeFor(sent+1, p.generation))))
+		due = p.nextToken(due)
+		time.Sleep(time.Until(due))
 	}
 
 	sendEvent(w, object{"content": "", "stop": true, "stop_type": stop, "timings": object{

@@ -2,16 +2,10 @@
 
 package main
 
-import (
-	"errors"
-	"log"
-	"os/exec"
-)
+import "errors"
 
 var errNoRealServer = errors.New("SCRIPTED_REAL needs Linux")
 
 func become(string, []string) error { return errNoRealServer }
 
 func load(string, []string, *pace) (int, error) { return 0, errNoRealServer }
-
-func keepRunning(*exec.Cmd, string) { log.Fatal(errNoRealServer) }

@@ -108,6 +108,11 @@ func parse(args []string, getenv func(string) string) (listen string, cfg engine
 		cfg.Folder, err = filepath.Abs(s)
 		return err
 	})
+	flags.Func("vram", "`GiB` of a GPU, on which Ollama chooses the window and the slots (default: no limit)", func(s string) error {
+		gib, err := strconv.ParseInt(s, 10, 64)
+		cfg.GPU = &enginetest.GPU{VRAM: gib << 30, RAM: gib << 30}
+		return err
+	})
 	flags.IntVar(&cfg.Slots, "slots", 0, "requests answered at once (default 1)")
 	flags.IntVar(&cfg.Queue, "queue", 0, "requests that may wait, -1 for none (default 512)")
 	flags.IntVar(&cfg.Context, "context", 0, "context length in tokens without num_ctx (default 4096)")
