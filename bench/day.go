@@ -32,7 +32,10 @@ tokens/s, and generates 33 tokens/s for one stream. The NAS has no GPU: it takes
 All machines have all models, and each workload runs once, on a new cluster.
 
 The total time is the sum of the seconds that each client waits, without its pauses. Lower is better. Parentheses show the model loads
-on all machines. A prompt counts as truncated unless the runner has recorded all its messages.`
+on all machines. A prompt counts as truncated unless the runner has recorded all its messages.
+
+One node adds up to a quarter of a second to each load, in which it reads the free VRAM. With a second GPU, one request may wait for a load,
+because it [measures that GPU](../internal/schedule/README.md#exploration-requests).`
 
 var (
 	dayParallel = flag.Int("parallel", 3, "how many `WORKLOADS` of the ordinary day run at once")

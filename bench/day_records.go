@@ -64,7 +64,8 @@ func (s *sentPrompts) add(texts ...string) string {
 func (s *sentPrompts) compare(records []runnerRecord, result *dayResult) {
 	read := map[string][]string{}
 	for _, r := range records {
-		if r.Event == "load" {
+		// Ollama also starts a runner only to find out that its model does not fit. That one never gets ready.
+		if r.Event == "ready" {
 			result.loads++
 		}
 

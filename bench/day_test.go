@@ -16,6 +16,8 @@ func TestAPromptIsWholeOnlyIfItsOwnRecordHasAllItsMessages(t *testing.T) {
 	var got dayResult
 	sent.compare([]runnerRecord{
 		{Event: "load"},
+		{Event: "load"},
+		{Event: "ready"},
 		{Event: "prompt", Text: "question" + truncated},
 		{Event: "prompt", Text: "document question" + truncated + " more" + whole},
 		{Event: "tokenize", Text: "other" + onlyCounted},
