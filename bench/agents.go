@@ -9,7 +9,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"maps"
 	"math/rand/v2"
 	"net"
 	"net/http"
@@ -31,9 +30,8 @@ const agentsMethod = `Six agents share a system prompt of 12,000 tokens and take
 receives 200, and pauses for 0.1 to 0.9 s.
 
 Two [engines](#the-mock-engines) have four slots, and the third has one. They process prompts at 15,000, 4,500 and 2,000
-tokens/s, and generate about 500, 170 and 250 tokens/s for one stream, five times our estimate for real machines. "nginx hash" pins each
-conversation to one engine, using a header that real agents do not send. ollama-herd tells sessions apart by IP address,
-so each agent reaches it from its own. [Mock engines are unfair to it](#load-balancing) here too.`
+tokens/s, and generate about 500, 170 and 250 tokens/s for one stream, five times our estimate for real machines.
+ollama-herd tells sessions apart by IP address, so each agent reaches it from its own. [Mock engines are unfair to it](#load-balancing) here too.`
 
 var agentEngines = [][]string{
 	batching("-length", "200", "-prefill", "15000", "-token-gap", "2ms"),
@@ -82,15 +80,11 @@ func (g *gateway) agentClient(i int) *http.Client {
 
 // agent holds a conversation, and returns the seconds of each turn.
 func agent(ctx context.Context, g *gateway, client *http.Client, system string, random *rand.Rand) (turns []float64, err error) {
-	id, messages := fmt.Sprint(random.Uint64()), []message{{"system", system}}
-	header := http.Header{}
-	if g.name == nginxHash {
-		header.Set("X-Conversation", id)
-	}
+	messages := []message{{"system", system}}
 	for range agentTurns {
 		messages = append(messages, message{"user", words(random, 200+random.IntN(2600))})
 		began := time.Now()
-		response, err := g.chat(ctx, client, map[string]any{"model": "m", "messages": messages}, header)
+		response, err := g.chat(ctx, client, map[string]any{"model": "m", "messages": messages})
 		if err != nil {
 			return nil, err
 		}
@@ -108,13 +102,12 @@ type reply struct {
 }
 
 // chat sends a request to /api/chat, and reads the stream to its end.
-func (g *gateway) chat(ctx context.Context, client *http.Client, request map[string]any, header http.Header) (reply, error) {
+func (g *gateway) chat(ctx context.Context, client *http.Client, request map[string]any) (reply, error) {
 	body, _ := json.Marshal(request) // only strings and numbers
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://"+g.addr+"/api/chat", bytes.NewReader(body))
 	if err != nil {
 		return reply{}, err
 	}
-	maps.Copy(r.Header, header)
 	began := time.Now()
 	response, err := client.Do(r)
 	if err != nil {

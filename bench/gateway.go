@@ -27,11 +27,10 @@ const (
 	herd      = "ollama-herd"
 	ollamamax = "OllamaMax"
 	second    = "OllamaMax, two nodes" // the entry node lacks the model, and forwards each request to another node
-	nginxHash = "nginx hash"           // keeps each conversation on one engine
 	takenPort = "OllamaMax, port 11434"
 )
 
-var gateways = []string{direct, ollamamax, takenPort, second, alone, herd, "nginx", nginxHash, "HAProxy", "Caddy"}
+var gateways = []string{direct, ollamamax, takenPort, second, alone, herd, "nginx", "HAProxy", "Caddy"}
 
 // All configurations use one worker or thread where possible, buffer and log nothing, keep enough connections open, and choose the engine
 // with the fewest connections.
@@ -42,7 +41,6 @@ var configs embed.FS
 // proxies has the configuration file and the arguments of each proxy.
 var proxies = map[string][]string{
 	"nginx":   {"nginx.conf", "-p", ".", "-c", "nginx.conf", "-e", "stderr"},
-	nginxHash: {"nginx.conf", "-p", ".", "-c", "nginx.conf", "-e", "stderr"},
 	"HAProxy": {"haproxy.cfg", "-db", "-f", "haproxy.cfg"},
 	"Caddy":   {"Caddyfile", "run", "--config", "Caddyfile", "--adapter", "caddyfile"},
 }
@@ -162,9 +160,8 @@ func (s *stage) start(ctx context.Context, name string, w workload) (*gateway, e
 	default:
 		g.addr = freeAddr()
 		var id int
-		program, _, _ := strings.Cut(strings.ToLower(name), " ")
-		values := map[string]any{"Listen": g.addr, "Engines": engines, "Hash": name == nginxHash}
-		id, err = s.run(g.addr, program, proxies[name][0], values, proxies[name][1:]...)
+		values := map[string]any{"Listen": g.addr, "Engines": engines}
+		id, err = s.run(g.addr, strings.ToLower(name), proxies[name][0], values, proxies[name][1:]...)
 		g.processes = []int{id}
 	}
 	if err != nil {

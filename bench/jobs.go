@@ -115,7 +115,7 @@ func (r *jobRun) measure(ctx context.Context, g *gateway, j job) error {
 
 func (g *gateway) question(ctx context.Context, model, prompt string) (reply, error) {
 	request := object{"model": model, "messages": []message{{"user", prompt}}, "think": false, "options": object{"num_predict": questionTokens}}
-	return g.chat(ctx, http.DefaultClient, request, nil)
+	return g.chat(ctx, http.DefaultClient, request)
 }
 
 // askUntil asks questions on schedule, even while earlier ones wait. It returns when the job and all questions have ended.

@@ -246,8 +246,6 @@ func (w workload) measures(gateway string) bool {
 		return w.choice
 	case alone:
 		return balancing(w)
-	case nginxHash:
-		return w.name == codingAgents
 	}
 	return true
 }
