@@ -19,7 +19,7 @@ type draw struct {
 	sessions []session
 	events   []event
 	lasts    float64 // until the last session has begun
-	crowding float64 // n requests at once take n^crowding times as long
+	crowding float64 // n streams at once take n^crowding times as long
 	openAI   bool    // clients use /v1, where the engine reports no times
 	whole    bool    // clients do not stream
 	users    string  // for the report
@@ -30,6 +30,7 @@ type machine struct {
 	slots                   int     // for each model
 	memory                  int64   // bytes for models
 	gpu                     bool
+	hasGauges               bool // it runs Ollama 0.41, and not 0.40
 
 	// See situations.
 	ownersModel      int64 // bytes of a model that its owner has pinned
@@ -93,10 +94,15 @@ func seconds(s float64) time.Duration { return time.Duration(s * float64(time.Se
 
 func hasOneUser(seed uint64) bool { return seed%3 == 0 }
 
+// crowdings are the slowdowns in the tables of llama-batched-bench in llama.cpp's benches/, from one
+// stream to four, on a DGX Spark and an M2 Ultra. The first two are of Qwen2.5-Coder 7B, and the others
+// are the least and the greatest of gpt-oss and Qwen3-Coder, which are mixtures of experts.
+var crowdings = []float64{0.08, 0.26, 0.5, 0.65}
+
 // newDraw returns the same draw for the same seed.
 func newDraw(seed uint64) *draw {
 	r := newDice(seed, 0)
-	d := &draw{crowding: pick(r, 0.2, 0.35, 0.5, 0.75), openAI: r.IntN(2) == 0, whole: r.IntN(4) == 0, lasts: 3600}
+	d := &draw{crowding: pick(r, crowdings...), openAI: r.IntN(2) == 0, whole: r.IntN(4) == 0, lasts: 3600}
 	d.drawCluster(r)
 	kinds := pick(r, []string{"chat"}, []string{"agent"}, []string{"rag"}, []string{"chat", "rag", "agent"})
 	if hasOneUser(seed) {
@@ -124,11 +130,13 @@ func (d *draw) drawCluster(r dice) {
 	}
 	spread := pick(r, 1, 1.5, 3, 5)
 	for i := range pick(r, 2, 2, 3, 3, 3, 4, 4, 5, 7, 10) {
-		m := machine{generate: r.between(1, spread), disk: r.between(1, 2.4), slots: pick(r, 1, 1, 1, 2, 4), gpu: true}
+		m := machine{generate: r.between(1, spread), disk: r.between(1, 2.4), slots: pick(r, 4, 4, 1), gpu: true}
 		m.prefill, m.memory = m.generate*r.between(1, spread), int64(largest*1e9*r.between(1.3, 4))
 		if i > 0 && r.IntN(5) == 0 {
 			m.generate, m.prefill, m.gpu = r.between(6, 15), r.between(20, 50), false
+			m.slots = 1
 		}
+		m.hasGauges = m.slots > 1 || r.IntN(2) == 0
 		d.machines = append(d.machines, m)
 	}
 }
@@ -154,7 +162,7 @@ func (d *draw) drawUsers(r dice, kinds []string) {
 	share, gateways, capacity := r.between(0.1, 0.7), pick(r, 1, 1, len(d.machines)), 0.0
 	d.users = fmt.Sprintf("%.0f %% %v through %d", 100*share, kinds, gateways)
 	for _, m := range d.machines {
-		capacity += math.Pow(float64(m.slots), 1-d.crowding) / (0.8*m.generate + 0.2*m.prefill)
+		capacity += 1 / (0.8*m.generate/math.Pow(float64(m.slots), 1-d.crowding) + 0.2*m.prefill)
 	}
 	for at := 0.0; at < d.lasts; {
 		requests := d.drawTask(r, pick(r, kinds...), fmt.Sprint("user", r.IntN(10)), r.IntN(gateways))

@@ -16,16 +16,20 @@ const (
 	keepAlive     = 5 * time.Minute
 	maxLoaded     = 3      // models, as Ollama allows for one GPU
 	cachedTokens  = 65_536 // of earlier prompts, which a runner keeps in RAM
+	stepTokens    = 2048   // of a prompt, which llama-server processes in one step
 	contextLength = 131_072
 	ownersModel   = "own:latest"
 )
 
-// engine has an Ollama's timing: a hidden queue, requests that slow each other, a prompt cache, evictions and expiry.
+// engine has an Ollama's timing: a hidden queue, a prompt cache, evictions and expiry. Its slots share
+// one batch, as in llama-server. Streams slow each other down, prompts are processed one at a time,
+// and each step of a prefill gives every stream only one token.
 type engine struct {
 	machine
 	crowding float64
 	ideal    bool          // it loads at once, and has unlimited memory
 	entry    chan struct{} // a lock: loads take turns
+	reader   chan struct{} // a lock: prefills take turns
 
 	mu       sync.Mutex
 	noise    dice
@@ -34,8 +38,10 @@ type engine struct {
 	hindered float64 // how many times as long everything takes now
 	runners  []*runner
 	left     map[*request]float64 // seconds of work that each request inside had left when it last looked
-	active   int
-	changed  chan struct{} // closed when the speed or the set of idle models changes
+	active   int                  // requests that hold a slot
+	streams  int                  // those of them that generate
+	step     float64              // seconds of a step of the running prefill; 0 without one
+	changed  chan struct{}        // closed when the speed or the set of idle models changes
 	loads    int
 	ownerAt  time.Time // of the last direct request
 }
@@ -51,6 +57,7 @@ type runner struct {
 func newEngine(d *draw, i int) *engine {
 	e := &engine{machine: d.machines[i], crowding: d.crowding, noise: newDice(uint64(i), 1), hindered: 1}
 	e.entry, e.changed, e.left = make(chan struct{}, 1), make(chan struct{}), map[*request]float64{}
+	e.reader = make(chan struct{}, 1)
 	e.setPower(true)
 	return e
 }
@@ -125,16 +132,40 @@ func (e *engine) serve(ctx context.Context, r *request, chunks int, send func())
 	e.change(func() { e.active++; o.CachedTokens = run.remember(r.prompt) / bytesPerToken })
 	defer e.change(func() { e.active--; <-run.slots })
 
-	o.Prefill = e.work(ctx, r, vary*float64(o.PromptTokens-o.CachedTokens)*r.model.prefill*e.prefill)
+	o.Prefill = e.processPrompt(ctx, r, o.PromptTokens-o.CachedTokens, vary*r.model.prefill*e.prefill)
 	o.First = time.Since(arrived)
+
+	e.change(func() { e.streams++ })
+	defer e.change(func() { e.streams-- })
+	gap := vary * r.model.gap * e.generate
+	inBatch := func() float64 { return math.Pow(float64(e.streams), e.crowding) + e.step/gap }
 	for i := 0; i < chunks && ctx.Err() == nil; i++ {
 		send()
-		o.Eval += e.work(ctx, r, vary*float64(r.output)*r.model.gap*e.generate/float64(chunks))
+		o.Eval += e.work(ctx, r, float64(r.output)*gap/float64(chunks), inBatch)
 	}
 	if ctx.Err() == nil {
 		o.Result, o.Total, o.MeanGap = cluster.Answered, time.Since(arrived), o.Eval/time.Duration(r.output)
 	}
 	return o
+}
+
+// processPrompt waits for the earlier prompts, and returns the time of this one's prefill. As in
+// llama-server's figures, that time does not include the wait.
+func (e *engine) processPrompt(ctx context.Context, r *request, tokens int, perToken float64) time.Duration {
+	if !take(ctx, e.reader) {
+		return 0
+	}
+	e.change(func() { e.step = float64(min(tokens, stepTokens)) * perToken })
+	defer e.change(func() { e.step = 0; <-e.reader })
+
+	return e.work(ctx, r, float64(tokens)*perToken, func() float64 { return 1 })
+}
+
+// gauges returns what /metrics shows.
+func (e *engine) gauges() cluster.Gauges {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return cluster.Gauges{Running: e.active, Waiting: len(e.left) - e.active}
 }
 
 // alone returns the seconds of work that a request needs now. The caller holds the lock.
@@ -146,12 +177,12 @@ func (e *engine) alone(r *request) float64 {
 	return float64(fresh/bytesPerToken)*r.model.prefill*e.prefill + float64(r.output)*r.model.gap*e.generate
 }
 
-// work sleeps for so many seconds, or longer beside other requests.
-func (e *engine) work(ctx context.Context, r *request, alone float64) time.Duration {
+// work sleeps for so many seconds, times the slowdown by other requests. It calls slowdown under the lock.
+func (e *engine) work(ctx context.Context, r *request, alone float64, slowdown func() float64) time.Duration {
 	began := time.Now()
 	for alone > 1e-6 && ctx.Err() == nil {
 		e.mu.Lock()
-		slower, changed := e.hindered*math.Pow(float64(e.active), e.crowding), e.changed
+		slower, changed := e.hindered*slowdown(), e.changed
 		e.mu.Unlock()
 		since := time.Now()
 		select {

@@ -101,6 +101,14 @@ func (n *nodes) engineAPI(e *engine, rest http.Handler) http.Handler {
 		}
 		_ = json.NewEncoder(w).Encode(object{"models": models})
 	})
+	mux.HandleFunc("/metrics", func(w http.ResponseWriter, r *http.Request) {
+		if !e.hasGauges {
+			http.NotFound(w, r)
+			return
+		}
+		now := e.gauges()
+		fmt.Fprintf(w, "ollama_requests_running %d\nollama_requests_waiting %d\n", now.Running, now.Waiting)
+	})
 	for _, path := range []string{"/api/chat", "/api/generate", "/v1/chat/completions"} {
 		mux.HandleFunc(path, func(w http.ResponseWriter, r *http.Request) { n.generate(e, w, r) })
 	}

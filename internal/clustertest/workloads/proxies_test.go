@@ -141,6 +141,9 @@ func (e *engine) trueCost(r *request) float64 {
 	for _, left := range e.left {
 		shared += min(left, own)
 	}
+
+	// A prefill gains nothing from the batch, and holds up all other requests.
+	generation := float64(r.output) * r.model.gap * e.generate
 	slower := math.Pow(n+1, e.crowding)
-	return (own*slower + shared*(slower-math.Pow(n, e.crowding))) * e.hindered
+	return ((own-generation)*(n+1) + generation*slower + shared*(slower-math.Pow(n, e.crowding))) * e.hindered
 }

@@ -44,6 +44,7 @@ func newSchedulers(t *testing.T, d *draw, engines []*engine) *schedulers {
 		deps := schedule.Deps{View: m.view.Load, Busy: func(string) int { return int(m.busy.Load()) }}
 		deps.Freed = func(to []cluster.NodeID) { time.AfterFunc(10*time.Millisecond, func() { s.heartbeat(m, to...) }) }
 		deps.Measure, deps.Lifetime = s.measure, t.Context
+		deps.Gauges = func(context.Context, string) (cluster.Gauges, error) { return e.gauges(), nil }
 		var err error
 		if m.Scheduler, err = schedule.New(schedule.Default(), schedule.DefaultQueue(), deps); err != nil {
 			t.Fatal(err)
@@ -68,6 +69,8 @@ func (d *draw) node(i int) cluster.Node {
 		Room:      &cluster.Room{All: cluster.Memory{Total: 64e9, Free: 64e9}},
 		OnBattery: d.machines[i].onBattery,
 	}
+
+	n.Engine.HasGauges = d.machines[i].hasGauges
 
 	switch m := d.machines[i]; {
 	case m.isElsewhere:
