@@ -22,18 +22,22 @@ type section struct {
 var sections = []section{
 	{title: dayTitle, method: dayMethod, table: measureDay, isolated: true},
 	{title: "Background jobs", method: jobsMethod, table: measureJobs, isolated: true},
-	{title: "Random workloads", method: randomMethod, table: printedBy("workloads", "FIRST=900001", "SEEDS=300", "NODES=")},
+	{title: "Random workloads", method: randomMethod, table: printedBy("workloads", "FIRST=910001", "SEEDS=90", "NODES=")},
 	{title: "Idle nodes", method: idleMethod, table: printedBy("idle")},
 }
 
-const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 300 simulated clusters. Lower is better.
-The scheduler was tuned on other seeds, except that one of these led to a rule about evictions. Each runs once, and the worst
-cases vary from run to run. The simulation runs each node's real scheduler in virtual
-time, without HTTP; the other load balancers are simulated too.
+const randomMethod = `OllamaMax's mean response time divided by that of another load balancer, on 90 simulated clusters. Lower is better.
+The scheduler was tuned on other seeds. Each runs once, and the worst cases vary from run to run. The simulation runs each node's real
+scheduler in virtual time, without HTTP; the other load balancers are simulated too.
 
 A cluster has 2 to 10 nodes with GPUs or CPUs, and 1 to 4 models, which load in 5 to 60 s and are unloaded after five idle
 minutes. It starts cold, and serves chats, agents, RAG and batch jobs for an hour, or in every third case one user for three
 hours. Nodes slow down, restart, join late, or are used directly by their owners, whose own requests are not in the mean.
+
+Two thirds of the GPUs have four slots that share one batch, as with Ollama 0.41, and the other machines have one slot. Four streams
+take 1.1 to 2.5 times as long as one. That is the range of llama-batched-bench in [llama.cpp's own
+benchmarks](https://github.com/ggml-org/llama.cpp/tree/master/benches), from a dense model to mixtures of experts, on a DGX Spark and
+an M2 Ultra. Prompts are processed one at a time, and meanwhile each stream gets one token for every 2,048 prompt tokens.
 
 With a limit, the proxy knows each engine's slots and queues the rest. Sticky sessions keep a conversation on its first node.
 The fastest machine alone gets every request while it is on. The model-aware router is a simple one, written for this simulation.
