@@ -265,7 +265,7 @@ func (s *Scheduler) assignHome(round *round, a *attempt, b *bid) {
 	}
 
 	h := b.stats.home
-	a.turn = turn{conversation: c, number: c.turns, cachedBytes: b.cachedBytes, lostBytes: b.lostBytes}
+	a.turn = turn{conversation: c, number: c.turns, slots: b.limit, cachedBytes: b.cachedBytes, lostBytes: b.lostBytes}
 	c.requests++
 
 	// A hedge does not move the conversation, because the first attempt may still win.

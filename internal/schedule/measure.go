@@ -308,9 +308,13 @@ func (a *attempt) slowdown() float64 {
 
 // withoutQueued reduces a number of concurrent requests by those that probably waited inside the engine, and so slowed no other.
 func (a *attempt) withoutQueued(requests float64) float64 {
-	slots := max(a.slots, a.stats.limit)
-	forOtherModels := a.nodeRequestsAtSend - a.modelRequestsAtSend
-	return max(min(requests, float64(slots+forOtherModels)), 1)
+	mayHaveQueued := a.turn.number > 1 || !a.stats.trialsStoppedAt.IsZero()
+	if mayHaveQueued {
+		slots := max(a.turn.slots, a.stats.limit)
+		forOtherModels := a.nodeRequestsAtSend - a.modelRequestsAtSend
+		requests = min(requests, float64(slots+forOtherModels))
+	}
+	return max(requests, 1)
 }
 
 // hadSlot reports whether the request surely found a free slot, as far as the cluster's own requests are concerned.

@@ -33,6 +33,7 @@ type turn struct {
 	number        int // of the turn
 	cachedBytes   int // the part of the prompt that the engine should have cached
 	lostBytes     int // the part of the prompt that the engine has processed before, but probably dropped
+	slots         int // the engine's concurrency limit
 }
 
 // hidesCacheUse reports whether the first sample of the engine's prefill speed would rest on a guess about its KV cache. Without a count

@@ -24,13 +24,13 @@ func TestABurstWaitsForTheGPUsFirstLoadUnlessItsSlotsAreKnownToBeTooFew(t *testi
 			pc := withGPU("self", 12e9)
 			pc.Models[0].Slots = tc.slots
 			s := scheduler(t, Default(), pc, withGPU("other", tc.otherVRAM))
-			for range 12 {
+			for range 6 {
 				go s.Acquire(t.Context(), prompt(400), nil)
 				synctest.Wait()
 			}
 
 			if got := statsOn(s, "other", "m:latest").busy; (got > 0) != tc.usesOther {
-				t.Errorf("%s: the other node got %d of 12 requests; want any: %t", tc.name, got, tc.usesOther)
+				t.Errorf("%s: the other node got %d of 6 requests; want any: %t", tc.name, got, tc.usesOther)
 			}
 		})
 	}

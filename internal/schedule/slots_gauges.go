@@ -15,8 +15,7 @@ import (
 //  2. If no request waits, a model has at least as many slots as it has requests inside.
 //  3. If some wait, it has as many as run. The gauges cover the whole engine, so this holds only
 //     while all requests are for that model.
-//  4. One request beyond the limit may go in, so that rule 2 can raise it: see mayExceedLimit
-//     and awaitsMeasurement.
+//  4. One request beyond the limit may go in, so that rule 2 can raise it: see mayExceedLimit.
 //
 // A request counts as running while Ollama tokenizes its prompt, so a reading counts only when it
 // has stayed the same for longer than that takes.

@@ -50,7 +50,6 @@ type peers struct {
 	known    int     // number of engines on which any model was measured
 	working  bool    // one of them has a request of any gateway
 	loaded   int     // number of engines that have the model loaded
-	evicts   bool    // one of them has been seen to evict a model
 }
 
 func peersOf(bids []bid) (all peers) {
@@ -74,7 +73,6 @@ func peersOf(bids []bid) (all peers) {
 
 		all.busy += len(b.state.running)
 		all.working = all.working || b.state.requests() > 0
-		all.evicts = all.evicts || b.state.memoryLimit > 0
 		if b.warm {
 			all.loaded++
 		}

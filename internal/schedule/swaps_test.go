@@ -86,8 +86,7 @@ func TestAnEngineThatOrdersNoLoadsGetsOnlyItsSlots(t *testing.T) {
 	}
 }
 
-// withNAS returns a swappingPC beside a NAS, which takes so many seconds for a token of the other model. The PC takes 7 ms,
-// and 2 s for a load.
+// withNAS returns a swappingPC beside a NAS, which takes so many seconds for a token of the other model. The PC takes 7 ms.
 func withNAS(t *testing.T, tokenGap float64, isLoaded bool) swappingPC {
 	nas := withGPU("nas", 0)
 	nas.Models[0].Name = "other"
@@ -99,7 +98,6 @@ func withNAS(t *testing.T, tokenGap float64, isLoaded bool) swappingPC {
 	engine := pc.engineState(pc.node.Main().ID())
 	engine.memoryLimit = 17e9
 	engine.statsOf("other:latest").speed = speed{tokenGap: 0.007, prefill: 0.001}
-	engine.statsOf("other:latest").loadTime = 2
 	slow := statsOn(pc.Scheduler, "nas", "other:latest")
 	slow.speed = speed{tokenGap: tokenGap, prefill: 0.01}
 	slow.onCPU = 1
