@@ -21,12 +21,12 @@ func (g *Gateway) readBody(x *exchange) ([]byte, error) {
 		return nil, nil
 	}
 
-	body := g.newSpool()
+	body := g.newSpool(x)
 	defer body.close()
 	if err := g.receiveBody(x, body); err != nil {
 		return nil, err
 	}
-	if body.size() > freeBody {
+	if body.size() > freeBody && !body.lacksDisk {
 		if err := g.bodies.await(x, body.size(), g.caller(x.r)); err != nil {
 			return nil, err
 		}

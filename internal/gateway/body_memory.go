@@ -2,9 +2,11 @@ package gateway
 
 import (
 	"net/http"
+	"slices"
 	"sync/atomic"
 	"time"
 
+	"github.com/ollamamax/ollamamax/internal/cluster"
 	"github.com/ollamamax/ollamamax/internal/lib/periodic"
 )
 
@@ -19,7 +21,8 @@ type bodyBudget struct {
 	shed     func(caller string, held int64) bool // refuses a queued request that holds memory
 	lastShed atomic.Int64                         // when shed last refused one, in Unix nanoseconds
 
-	small, large line
+	small line
+	large [3]line // by priority, the highest first
 	// overdraft is a lock for one forwarded body outside the budget. Without it, two nodes whose
 	// clients have filled their budgets could each wait for the other's memory.
 	overdraft chan struct{}
@@ -33,8 +36,11 @@ type line struct {
 
 func newLine() line { return line{first: make(chan struct{}, 1), freed: make(chan struct{}, 1)} }
 
+func hasWaiters(l line) bool { return len(l.first) > 0 }
+
 func newBodyBudget(bytes int64, shed func(caller string, held int64) bool) bodyBudget {
-	return bodyBudget{max: bytes, shed: shed, small: newLine(), large: newLine(), overdraft: make(chan struct{}, 1)}
+	large := [...]line{newLine(), newLine(), newLine()}
+	return bodyBudget{max: bytes, shed: shed, small: newLine(), large: large, overdraft: make(chan struct{}, 1)}
 }
 
 const (
@@ -84,16 +90,22 @@ var errNoMemory = &refusal{
 
 // await reserves memory for a body of the given size, and waits its turn if there is none.
 func (b *bodyBudget) await(x *exchange, size int64, caller string) error {
-	// A small body tries even if others wait, because it may make room at a heavier caller's cost.
 	isSmall := b.isSmall(size - freeBody)
-	if (isSmall || len(b.large.first) == 0) && b.reserve(x, size, caller) == nil {
-		return nil
-	}
-
-	line := b.large
+	rank := cluster.High - x.priority
+	line := b.large[rank]
 	if isSmall {
 		line = b.small
 	}
+	enters := func() bool {
+		isItsTurn := isSmall || (!slices.ContainsFunc(b.large[:rank], hasWaiters) && b.leavesRoomFor(size))
+		return isItsTurn && b.reserve(x, size, caller) == nil
+	}
+
+	// A small body tries even if others wait, because it may make room at a heavier caller's cost.
+	if (isSmall || !hasWaiters(line)) && enters() {
+		return nil
+	}
+
 	var freed, overdraft chan struct{}
 	if x.isFromPeer {
 		overdraft = b.overdraft
@@ -103,7 +115,7 @@ func (b *bodyBudget) await(x *exchange, size int64, caller string) error {
 	for {
 		select {
 		case line.first <- struct{}{}:
-			defer func() { <-line.first }()
+			defer b.leave(line)
 			freed = line.freed
 		case <-freed:
 		case overdraft <- struct{}{}:
@@ -113,9 +125,30 @@ func (b *bodyBudget) await(x *exchange, size int64, caller string) error {
 			return contextError(x.ctx)
 		}
 
-		if b.reserve(x, size, caller) == nil {
+		if enters() {
 			return nil
 		}
+	}
+}
+
+// leavesRoomFor reports whether a large body would leave as much memory again, to decompress or translate it. A lone one need not.
+func (b *bodyBudget) leavesRoomFor(size int64) bool {
+	return b.holdsLittle() || b.held.Load()+2*size <= b.max
+}
+
+// holdsLittle reports whether all that the budget holds would fit into the extra share of small bodies.
+func (b *bodyBudget) holdsLittle() bool { return b.held.Load() <= b.max/extraShare }
+
+// leave makes way for the next body of a line, and for the lines behind it.
+func (b *bodyBudget) leave(l line) {
+	<-l.first
+	b.wakeLines()
+}
+
+func (b *bodyBudget) wakeLines() {
+	periodic.Wake(b.small.freed)
+	for _, l := range b.large {
+		periodic.Wake(l.freed)
 	}
 }
 
@@ -145,7 +178,7 @@ func (b *bodyBudget) isSmall(bytes int64) bool { return bytes <= b.max/smallShar
 // take counts more bytes for something that then holds total, and reports whether they have fitted.
 func (b *bodyBudget) take(more, total int64) bool {
 	limit := b.max
-	if b.isSmall(total) {
+	if b.isSmall(total) || b.holdsLittle() {
 		limit += b.max / extraShare
 	}
 	return addWithin(&b.held, more, limit)
@@ -168,8 +201,7 @@ func addWithin(counter *atomic.Int64, more, limit int64) bool {
 func (b *bodyBudget) giveBack(bytes int64) {
 	if bytes > 0 {
 		b.held.Add(-bytes)
-		periodic.Wake(b.small.freed)
-		periodic.Wake(b.large.freed)
+		b.wakeLines()
 	}
 }
 

@@ -11,9 +11,12 @@ import (
 // for a slow client, and a body's length is known before it enters the budget.
 type spool struct {
 	g        *Gateway
+	x        *exchange
 	text     []byte // nil if the body is in the file
 	reserved int64  // bytes of the spools' memory
 	file     tempFile
+	// lacksDisk says that no file can hold the body. It then enters the budget while it arrives, and cannot wait.
+	lacksDisk bool
 }
 
 var errNoDisk = &refusal{
@@ -22,7 +25,7 @@ var errNoDisk = &refusal{
 	message:   "this node has neither memory nor disk space left for the request's body: try again later, or free up space on its disk",
 }
 
-func (g *Gateway) newSpool() *spool { return &spool{g: g, file: tempFile{g: g}} }
+func (g *Gateway) newSpool(x *exchange) *spool { return &spool{g: g, x: x, file: tempFile{g: g}} }
 
 // fill reads the whole body. length is its Content-Length, or unknownLength.
 func (s *spool) fill(body io.Reader, length int64) (err error) {
@@ -33,9 +36,9 @@ func (s *spool) fill(body io.Reader, length int64) (err error) {
 		case received < freeBody:
 			return nil
 		case length == unknownLength:
-			return s.reserve(2 * received)
+			return s.makeRoom(2*received, received)
 		}
-		return s.reserve(length)
+		return s.makeRoom(length, length)
 	}
 	s.text, err = readAll(&reservingReader{Reader: body, reserve: reserve}, length, freeBody)
 	if !errors.Is(err, errNoMemory) {
@@ -48,6 +51,22 @@ func (s *spool) fill(body io.Reader, length int64) (err error) {
 	s.freeMemory()
 	_, err = io.Copy(s, body)
 	return err
+}
+
+// makeRoom reserves a buffer for a body of at least the given size. It returns errNoMemory if the body should go to the file.
+func (s *spool) makeRoom(buffer, size int64) error {
+	if !s.lacksDisk {
+		err := s.reserve(buffer)
+		if err == nil || s.file.prepare(size) == nil {
+			return err
+		}
+		s.lacksDisk = true
+	}
+
+	if s.g.bodies.reserve(s.x, size, s.g.caller(s.x.r)) != nil {
+		return errNoDisk
+	}
+	return nil
 }
 
 // reserve raises the spool's memory to size, or returns errNoMemory.

@@ -55,7 +55,7 @@ func withUploads(t *testing.T, test func(t *testing.T, u *uploads)) {
 			"bytes in spools":     int(b.spooled.Load()),
 			"bytes on disk":       int(u.g.tempFileBytes.Load()),
 			"files":               len(files),
-			"locks":               len(b.overdraft) + len(b.small.first) + len(b.large.first),
+			"locks":               len(b.overdraft) + len(b.small.first) + len(b.large[0].first) + len(b.large[1].first) + len(b.large[2].first),
 		} {
 			if taken != 0 {
 				t.Errorf("got %d %s taken in the end, want none", taken, what)
@@ -208,9 +208,78 @@ func TestAnotherNodesBodyWaitsOnlyForOtherNodesBodies(t *testing.T) {
 func TestAFullDiskRefusesOnlyBodiesThatNeedIt(t *testing.T) {
 	withUploads(t, func(t *testing.T, u *uploads) {
 		u.g.deps.View().SelfNode().DiskFree = 1 << 20
+		u.send(u.clients, "fits", withLength(largeBody), 200)
 		u.send(u.clients, "large", withLength(largeBody), 503)
 		u.send(u.clients, "chunked", withoutLength(largeBody), 503)
 		u.send(u.clients, "medium", withLength(1<<20), 200)
-		u.expectArrived("medium")
+		u.expectArrived("fits", "medium")
+	})
+}
+
+func (u *uploads) hasArrived(id string) bool {
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return slices.Contains(u.arrived, id)
+}
+
+func TestOverlappingSmallBodiesDoNotStarveTheLargeOnes(t *testing.T) {
+	withUploads(t, func(t *testing.T, u *uploads) {
+		u.send(u.clients, "agent", withLength(smallBody), 200)
+		u.send(u.clients, "huge", withLength(tinyBudget), 200)
+		u.send(u.clients, "photo", withLength(500<<10), 200)
+		for range 60 {
+			u.send(u.clients, "agent", withLength(smallBody), 200)
+			time.Sleep(time.Minute)
+			u.respond()
+		}
+		if !u.hasArrived("huge") || !u.hasArrived("photo") {
+			t.Errorf("after an hour, huge has arrived: %t, photo: %t, with %d of %d bytes in use",
+				u.hasArrived("huge"), u.hasArrived("photo"), u.g.bodies.held.Load(), tinyBudget)
+		}
+	})
+}
+
+func TestAHighPriorityBodyPassesTheBodiesOfAJob(t *testing.T) {
+	withUploads(t, func(t *testing.T, u *uploads) {
+		for range 10 {
+			r := withLength(largeBody)
+			r.Header.Set("X-Priority", "low")
+			u.send(u.clients, "job", r, 200)
+		}
+		chat := withLength(500 << 10)
+		chat.Header.Set("X-Priority", "high")
+		u.send(u.clients, "chat", chat, 200)
+
+		waited := 0
+		for ; !u.hasArrived("chat"); waited++ {
+			u.respond()
+		}
+		if waited > 1 {
+			t.Errorf("the chat has waited for %d of the job's responses, want at most 1", waited)
+		}
+	})
+}
+
+func TestABodyThatHasWaitedItsTurnHasMemoryForItsAlias(t *testing.T) {
+	withUploads(t, func(t *testing.T, u *uploads) {
+		// noteAliasThink, decompress and a translation ask for their memory after the body has been admitted.
+		newExchange := func() *exchange {
+			r := httptest.NewRequest(http.MethodPost, "/api/chat", strings.NewReader(""))
+			return &exchange{r: r, ctx: t.Context()}
+		}
+		const size = 1 << 20
+		for range 12 {
+			u.send(u.clients, "before", withLength(size), 200)
+		}
+		x := newExchange()
+		defer u.g.bodies.release(x)
+		admitted := make(chan error, 1)
+		go func() { admitted <- u.g.bodies.await(x, size, "") }()
+		for len(admitted) == 0 {
+			u.respond()
+		}
+		if err := u.g.bodies.reserve(x, 2*size, ""); err != nil {
+			t.Errorf("got %v after the wait, want no error", err)
+		}
 	})
 }

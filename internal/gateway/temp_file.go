@@ -3,7 +3,7 @@ package gateway
 import (
 	"cmp"
 	"crypto/rand"
-	"fmt"
+	"errors"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -14,32 +14,42 @@ import (
 // maxTempFiles bounds all temporary files of a gateway together, in bytes.
 const maxTempFiles = 8 << 30
 
-// tempFile holds what does not fit into memory. The file is created by the first write, and is gone
-// after close or when the process dies.
+// tempFile holds what does not fit into memory. The file is created when it is first needed, and is
+// gone after close or when the process dies.
 type tempFile struct {
 	g    *Gateway
 	file *os.File
 	size int64
 }
 
-// Write appends to the file, within the limit for all such files.
-func (f *tempFile) Write(p []byte) (n int, err error) {
-	// Half of the free space is left, because the cluster's State needs this disk too.
-	limit := int64(maxTempFiles)
-	if self := f.g.deps.View().SelfNode(); self != nil && self.DiskFree > 0 {
-		limit = min(limit, self.DiskFree/2)
-	}
-	if !addWithin(&f.g.tempFileBytes, int64(len(p)), limit) {
-		return 0, fmt.Errorf("the temporary files would exceed %d bytes in total", limit)
-	}
-	f.size += int64(len(p))
+var errTempFilesFull = errors.New("the temporary files would exceed their limit")
 
+// limit returns the bytes that all such files may have. Half of the free space is left, because the cluster's State needs this disk too.
+func (f *tempFile) limit() int64 {
+	if self := f.g.deps.View().SelfNode(); self != nil && self.DiskFree > 0 {
+		return min(maxTempFiles, self.DiskFree/2)
+	}
+	return maxTempFiles
+}
+
+// prepare creates the file if necessary, and returns an error if it could not take so many more bytes now.
+func (f *tempFile) prepare(more int64) (err error) {
+	if f.g.tempFileBytes.Load()+more > f.limit() {
+		return errTempFilesFull
+	}
 	if f.file == nil {
 		f.file, err = createTempFile(cmp.Or(f.g.deps.Scratch, os.TempDir()))
-		if err != nil {
-			return 0, err
-		}
 	}
+	return err
+}
+
+// Write appends to the file, within the limit for all such files.
+func (f *tempFile) Write(p []byte) (int, error) {
+	if err := f.prepare(int64(len(p))); err != nil {
+		return 0, err
+	}
+	f.g.tempFileBytes.Add(int64(len(p)))
+	f.size += int64(len(p))
 	return f.file.Write(p)
 }
 
