@@ -50,7 +50,7 @@ func (s System) engineLimit(e Engine) (limit cluster.Memory) {
 //
 // Only a file's existence counts, because the engine's user may have other permissions than the node's.
 func (s System) withoutHostsGPUs(gpus []gpu, e Engine) []gpu {
-	isHosts := func(g gpu) bool { return g.device != "" && !isGone(g) && len(s.glob(g.device)) == 0 }
+	isHosts := func(g gpu) bool { return g.device != "" && len(s.glob(g.device)) == 0 }
 	if !slices.ContainsFunc(gpus, isHosts) || !s.sharesDevices(e) {
 		return gpus
 	}

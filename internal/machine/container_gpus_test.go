@@ -77,3 +77,14 @@ func TestAGPUThatVanishesWithItsDeviceFileIsReported(t *testing.T) {
 		t.Errorf("got %q, want two GPUs that are gone", got)
 	}
 }
+
+func TestAGPUThatTheContainerNeverHadCannotBeLost(t *testing.T) {
+	c := linux(32).PCI("0000:01:00.0", "0x10de", "nvidia").Write("proc/driver/nvidia", "version", "NVRM").OwnEngine()
+	c.Machine(t.Context())
+
+	// The host gives its GPU to a virtual machine.
+	c.PCI("0000:01:00.0", "0x10de", "vfio-pci")
+	if got := brief(c.Machine(t.Context())); strings.Contains(got, string(cluster.CauseGPUGone)) {
+		t.Errorf("got %q, want no GPU", got)
+	}
+}

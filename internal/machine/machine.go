@@ -255,9 +255,9 @@ func (m *Meter) readAccelerators(ctx context.Context, now *cluster.Machine) {
 	ev := &m.evidence
 
 	// A GPU that has vanished stays in the list, marked as gone.
-	m.listed = withMissing(m.deps.System.gpus(ctx, ram), m.listed, reasonGone)
+	m.listed = withMissing(m.deps.System.withoutHostsGPUs(m.deps.System.gpus(ctx, ram), engine), m.listed, reasonGone)
 	reading := m.beginReading(engine)
-	gpus := m.nvidia.mergeInto(m.deps.System.withoutHostsGPUs(m.listed, engine))
+	gpus := m.nvidia.mergeInto(m.listed)
 	for _, g := range gpus {
 		if g.Maker == cluster.NVIDIA || g.Maker == cluster.AMD {
 			now.GPUs = append(now.GPUs, g.Maker)

@@ -65,7 +65,7 @@ func (n *Node) tryLoadModels(ctx context.Context, models []string) error {
 	}
 
 	for _, model := range models {
-		if err := n.local.TryLoad(ctx, model); err != nil {
+		if err := n.local.Load(ctx, model, 0); err != nil {
 			return err
 		}
 

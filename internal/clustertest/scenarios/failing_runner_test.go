@@ -110,7 +110,7 @@ func TestAPinOutlastsAReloadThatFails(t *testing.T) {
 	}
 }
 
-func TestAModelThatIsOnlyTriedStaysForAMinute(t *testing.T) {
+func TestARepairLeavesClientsTheEnginesKeepAlive(t *testing.T) {
 	simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 		f := failingRunner{afterUnload: func() {}}
 		f.loadsFail.Store(true)
@@ -121,8 +121,15 @@ func TestAModelThatIsOnlyTriedStaysForAMinute(t *testing.T) {
 		}
 
 		f.loadsFail.Store(false)
-		time.Sleep(4 * time.Minute)
-		expectLoads(t, a, "m")
-		expectInMemory(t, a, "m", false)
+		for i := 0; i < 60 && !isInMemory(a, "m"); i++ {
+			time.Sleep(4 * time.Second)
+		}
+		expectInMemory(t, a, "m", true)
+
+		// Ollama alone keeps the model for five minutes after this request.
+		time.Sleep(5 * time.Second)
+		expect(t, 200, a.Generate("m", "a"))
+		time.Sleep(2 * time.Minute)
+		expectInMemory(t, a, "m", true)
 	})
 }

@@ -99,18 +99,6 @@ func (e *Engines) reload(ctx context.Context, own ownCall, keepAlive time.Durati
 	return err
 }
 
-// TryLoad has the main engine load a model, to see whether it can. The model stays for a minute,
-// unless it has a keep-alive of its own or is yet to get one back.
-func (e *Engines) TryLoad(ctx context.Context, model string) error {
-	e.refresh(ctx)
-	held, _ := e.main().Model(cluster.CanonicalModel(model))
-	runner := e.status(keyOf(held))
-	if runner.PendingKeepAlive > 0 || time.Until(runner.ExpiresAt) > residency.ListLag {
-		return e.Load(ctx, model, 0)
-	}
-	return e.Load(ctx, model, time.Minute)
-}
-
 func (e *Engines) main() cluster.Target { return e.deps.View().SelfNode().Main() }
 
 // load loads a model with a window of so many tokens, or with the one that Ollama chooses if that is 0.
