@@ -97,17 +97,17 @@ func (e *agentsEngine) take() (raw []string, arrivals []time.Time) {
 
 func longTask(number int) string { return strings.Repeat(fmt.Sprint(number, " a "), 1500) }
 
-func TestAnOllamaThatConvertsDifferentlyCostsOnePrefixAtMost(t *testing.T) {
+func TestAnOllamaThatConvertsDifferentlyCostsThreePrefixesAtMost(t *testing.T) {
 	t.Parallel()
 	for route, want := range map[string]struct{ useful, useless int }{
-		dialect.ChatCompletionsRoute: {useful: 2},
-		dialect.MessagesRoute:        {useless: 1},
-		dialect.ResponsesRoute:       {useless: 1},
+		dialect.ChatCompletionsRoute: {useful: 5},
+		dialect.MessagesRoute:        {useless: 3},
+		dialect.ResponsesRoute:       {useless: 3},
 	} {
 		t.Run(route, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
 				e := startAgentsEngine(t, c, route, true)
-				for _, system := range []string{"brief", "kind"} {
+				for _, system := range []string{"brief", "kind", "calm", "exact", "polite"} {
 					for task := range 3 {
 						e.ask(system, longTask(task))
 						time.Sleep(time.Second)

@@ -39,7 +39,7 @@ func (v *visit) hashPrompt() *checkpoint.Prompt {
 	}
 
 	// Models with the same weights share the runner. They differ if their Modelfiles add text.
-	prompt := &checkpoint.Prompt{Owner: owner, IsRaw: v.Fields.Has(dialect.RawPrompt), IsConverted: v.isConverted()}
+	prompt := &checkpoint.Prompt{Owner: owner, IsRaw: v.Fields.Has(dialect.RawPrompt)}
 	tools := fields.Get("tools")
 	lead := hashTools(tools)
 	if v.held.OwnText > 0 {

@@ -43,9 +43,6 @@ type Tracker struct {
 	reach int
 
 	misses map[string]misses // by API key
-	// convertsWrongly says that a converted prompt has missed its prefix. The node's converter then differs from the engine's, which no
-	// reload changes.
-	convertsWrongly bool
 
 	savings savings
 }
@@ -67,7 +64,6 @@ type Sent struct {
 	bytes       int
 	responses   int
 	isRaw       bool
-	isConverted bool
 	hasFollowUp bool
 	taskBytes   int
 	checkpoints []*checkpoint // those that it is believed to have, in ascending order
@@ -127,7 +123,7 @@ func (t *Tracker) Arrive(p *Prompt, now Situation) (*Sent, *Place) {
 	b := t.branchOf(p)
 	sent := &Sent{
 		owner: p.Owner, hashes: p.hashes, bytes: p.bytes, responses: p.responses, isRaw: p.IsRaw,
-		isConverted: p.IsConverted, hasFollowUp: p.hasFollowUp, taskBytes: p.taskBytes(),
+		hasFollowUp: p.hasFollowUp, taskBytes: p.taskBytes(),
 		family: b.family, checkpoints: b.checkpoints, sharedBytes: b.bytes, depth: b.depth,
 	}
 	sent.isInReach = b.isUseful && b.depth < t.reach
@@ -183,8 +179,7 @@ func (t *Tracker) Branches(p *Prompt) bool {
 func (t *Tracker) wants(p *Prompt, b branch) bool {
 	isNeeded := b.isUseful && b.depth >= t.reach
 	wouldLast := b.isCached || t.wasCached
-	wouldBeMissed := t.misses[p.Owner].stopPrefixes() || (p.IsConverted && t.convertsWrongly)
-	return isNeeded && wouldLast && !wouldBeMissed
+	return isNeeded && wouldLast && !t.misses[p.Owner].stopPrefixes()
 }
 
 // makesCheckpointItself reports whether a sliding window can go back to the branch, and the rest of the prompt is a single batch.

@@ -206,36 +206,6 @@ func TestAKeyWhosePrefixesAreMissedGetsNoMoreButOthersDo(t *testing.T) {
 	}
 }
 
-func TestAfterOneMissNoConvertedPromptGetsAPrefixOrAHistory(t *testing.T) {
-	tracker := started()
-	texts := uint64(10)
-	branch := func(owner string, isConverted bool) (sent *Sent, place *Place) {
-		texts++
-		for _, question := range []string{first, second} {
-			p := promptOf(owner, words(texts, 3200), question)
-			p.IsConverted = isConverted
-			sent, place = tracker.Arrive(p, idle)
-		}
-		sent.hasFollowUp = true
-		sent.taskBytes = LeastBytes
-		return sent, place
-	}
-
-	sent, _ := branch("ann", true)
-	tracker.Placed(sent, Counts{Prompt: 800}, Shape{})
-	tracker.Finished(sent, Counts{Prompt: 1200, Cached: 300}, Shape{})
-
-	for _, owner := range []string{"ann", "bob"} {
-		for _, isConverted := range []bool{true, false} {
-			sent, place := branch(owner, isConverted)
-			if history := tracker.ExpectsFollowUp(sent); (place == nil) != isConverted || history == isConverted {
-				t.Errorf("%s, converted: %t: got the prefix %v and a history: %t, want both only without a conversion", owner, isConverted, place, history)
-			}
-		}
-		tracker.Started()
-	}
-}
-
 func TestSlotsThatShareACacheGetPrefixesAfterRequestsHaveOverlapped(t *testing.T) {
 	tracker := started()
 	tracker.Arrive(promptOf("", system, first), Situation{Overlaps: true})

@@ -48,7 +48,7 @@ func (t *Tracker) Finished(s *Sent, response Counts, shape Shape) (saved int, ha
 	case !s.hadPrefix():
 		s.noteLoss(response)
 	case hasMissed:
-		t.noteMiss(s)
+		t.noteMiss(s.owner)
 	case response.Prompt > 0:
 		delete(t.misses, s.owner)
 	}
@@ -68,16 +68,11 @@ func (t *Tracker) Finished(s *Sent, response Counts, shape Shape) (saved int, ha
 	return t.savings.addResponse(s, response, shape), hasMissed
 }
 
-func (t *Tracker) noteMiss(s *Sent) {
-	if s.isConverted {
-		t.convertsWrongly = true
-		return
-	}
-
+func (t *Tracker) noteMiss(owner string) {
 	if t.misses == nil {
 		t.misses = map[string]misses{}
 	}
-	t.misses[s.owner] = misses{inARow: t.misses[s.owner].inARow + 1, byThisRunner: true}
+	t.misses[owner] = misses{inARow: t.misses[owner].inARow + 1, byThisRunner: true}
 }
 
 func (s *Sent) hadPrefix() bool { return s.placed != nil && s.placed.tokens > 0 }

@@ -21,10 +21,6 @@ type history struct {
 // ExpectsFollowUp reports whether a prompt that has ended a task is likely to get a follow-up, which may have much to process again.
 // Scripts and sub-agents never get one, so a conversation of the same program must have had one.
 func (t *Tracker) ExpectsFollowUp(s *Sent) bool {
-	if s.isConverted && t.convertsWrongly {
-		return false
-	}
-
 	showsHabit := func(other *Sent) bool {
 		isSameProgram := other == s || sharedBlocks(other.hashes, s.hashes) >= sameProgramBlocks
 		return other.hasFollowUp && other.owner == s.owner && isSameProgram

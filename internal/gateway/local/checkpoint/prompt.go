@@ -20,8 +20,6 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 type Prompt struct {
 	Owner string // the id of the API key
 	IsRaw bool   // no template closes its last text, so that the next prompt may go on inside it
-	// IsConverted says that the engine cannot render this prompt's own request, but only the node's conversion of it.
-	IsConverted bool
 
 	hashes    []uint32 // one for each block, which covers all earlier blocks too
 	parts     []part
