@@ -51,7 +51,7 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 
 	return func(ctx, queued context.Context) (*continuation, *failure) {
 		granted, err := lease(queued)
-		if errors.Is(err, cluster.ErrNobody) {
+		if err != nil && !errors.Is(err, context.Canceled) {
 			granted, _ = overflow()
 		}
 		if granted.Lease == nil {
@@ -59,7 +59,7 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 		}
 
 		first.x.attempts.Add(1)
-		stop := g.abortLostHedge(req, silent, granted.Target, yield)
+		stop := g.abortLostHedge(req, silent, granted, yield)
 		defer stop()
 		a, failed := g.start(ctx, first.x, req, granted, noHedge)
 		if failed == nil {
@@ -128,7 +128,7 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 			return nil, noLease(err)
 		}
 
-		stop := r.g.abortLostHedge(r.req, a.target, granted.Target, yield)
+		stop := r.g.abortLostHedge(r.req, a.target, granted, yield)
 		defer stop()
 		if mayWork {
 			return r.outrun(ctx, granted, mayEnd)

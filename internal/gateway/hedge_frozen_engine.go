@@ -7,7 +7,7 @@ import (
 )
 
 // An engine can freeze and still answer its node's health checks. Once a hedge has overtaken one of its requests, the others inside it are
-// hedged without waiting for Stall.Ceiling. A mistake costs little, because a hedge takes only a free slot, and must respond first to win.
+// hedged without waiting for Stall.Ceiling. A mistake costs little, because a hedge evicts no model, and must respond first to win.
 
 // runner is a model in an engine. Ollama runs each one in a process of its own.
 type runner struct {

@@ -29,6 +29,11 @@ type hedgeLease func(context.Context) (grant, error)
 func (g *Gateway) leaseForHedge(a *attempt, c cluster.Claim, excluded []cluster.EngineID, yield func(), why suspicion) hedgeLease {
 	excluded = append(slices.Clip(excluded), a.target.ID())
 
+	// A hedge cannot be paused, so that of a background job must be able to yield.
+	if why == hasStalled && c.Priority == cluster.Low {
+		why = mayBeSlow
+	}
+
 	// The silent engine does not count as down, so it is no reason to use a fallback provider.
 	c.FallbackPolicy = min(c.FallbackPolicy, cluster.FallBackIfAlone)
 	c.Pauser = nil
@@ -82,10 +87,12 @@ func (g *Gateway) streamsStuck(target cluster.Target) bool {
 
 // suspectRequest judges an attempt whose first token is overdue.
 func (g *Gateway) suspectRequest(a *attempt) suspicion {
+	runner := g.runnerState(a)
+	seemsFrozen := runner.isStill() || (runner == runnerUnseen && g.isFrozen(a))
 	switch {
 	case g.unresponsive(a.target):
 		return isLost
-	case a.claim.GoesFirst() || g.isFrozen(a) || g.runnerState(a) == runnerStands:
+	case a.claim.GoesFirst() || seemsFrozen:
 		return hasStalled
 	}
 	return mayBeSlow
@@ -107,7 +114,7 @@ func (s *stream) suspect(silent time.Duration) suspicion {
 	ceiling := s.g.cfg().Stall.Ceiling
 	mayWork := s.mayWorkSilently()
 	stallsAfter := ceiling
-	if mayWork {
+	if mayWork && !s.g.runnerState(a).isStill() {
 		stallsAfter = callStallsAfter * ceiling
 	}
 
@@ -126,5 +133,5 @@ func (s *stream) suspect(silent time.Duration) suspicion {
 func (s *stream) mayWorkSilently() bool {
 	a := s.current
 	mayHoldOutput := s.mayBeSilent() || a.inToolCall
-	return mayHoldOutput && !s.g.unresponsive(a.target) && s.g.runnerState(a) != runnerStands
+	return mayHoldOutput && !s.g.unresponsive(a.target) && s.g.runnerState(a) != runnerIsFrozen
 }

@@ -26,8 +26,11 @@ type runnerState uint8
 const (
 	runnerUnseen runnerState = iota
 	runnerWorks
-	runnerStands
+	runnerStands // it may be in a long step, which on a slow machine can take a minute
+	runnerIsFrozen
 )
+
+func (s runnerState) isStill() bool { return s == runnerStands || s == runnerIsFrozen }
 
 // runnerWatch follows the runner of a silent attempt.
 type runnerWatch struct {
@@ -56,15 +59,24 @@ func (w *runnerWatch) begin(silent time.Duration) bool {
 
 // runnerState returns what is known about the runner of an attempt.
 func (g *Gateway) runnerState(a *attempt) runnerState {
+	// These are multiples of Stall.Ceiling.
+	const (
+		standsAfter = 2
+		frozenAfter = 10
+	)
+
 	a.runner.mu.Lock()
 	defer a.runner.mu.Unlock()
-	switch {
+	still := time.Since(a.runner.workedAt)
+	switch ceiling := g.cfg().Stall.Ceiling; {
 	case a.runner.workedAt.IsZero():
 		return runnerUnseen
-	case time.Since(a.runner.workedAt) < (silenceMargin-1)*g.cfg().Stall.Ceiling:
+	case still < standsAfter*ceiling:
 		return runnerWorks
+	case still < frozenAfter*ceiling:
+		return runnerStands
 	}
-	return runnerStands
+	return runnerIsFrozen
 }
 
 // watchRunner has the runner of a silent attempt watched until the attempt ends, if another engine could take over.

@@ -116,7 +116,7 @@ func (s *stream) expectedSilence() time.Duration {
 		return s.g.beforeFirstToken(s.req, a)
 	case !s.mayBeSilent() || s.tracker.Finished():
 		return 0
-	case runner == runnerStands:
+	case runner.isStill():
 		return silenceMargin * s.g.cfg().Stall.Ceiling
 	case runner == runnerWorks:
 		return s.longestSilence()

@@ -63,6 +63,9 @@ var errOvertaken = errors.New("another node responded first")
 // hedgeInterval is the shortest time between two hedges of one response.
 const hedgeInterval = time.Second
 
+// judgeEvery is how long a hedge waits in the queue before it is made anew. By then, the silence may justify more.
+const judgeEvery = 5 * time.Second
+
 // start begins to check the silence. If the watch is already running, start only replaces its secondEngine.
 func (w *watch) start(response watched, limit time.Duration) {
 	w.mu.Lock()
@@ -197,21 +200,10 @@ func (w *watch) check() {
 
 	defer w.x.running.Done()
 	next, failed := ask(ctx, queued)
-	switch {
-	case failed != nil && failed.fromEngine():
+	if failed != nil && failed.fromEngine() {
 		w.failed(failed.err)
-	case failed != nil:
-		w.forgetHedges()
 	}
-	w.endHedge(ctx, next, &settled)
-}
-
-// forgetHedges lets the next hedge begin soon, because the last one has got no engine.
-func (w *watch) forgetHedges() {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.askedAt = 0
-	w.backoff = 0
+	w.endHedge(ctx, next, failed, &settled)
 }
 
 // beginHedge returns a hedge and its contexts. If none should begin now, it schedules the next check and returns nil.
@@ -259,7 +251,7 @@ func (w *watch) beginHedge(settled *atomic.Bool) (ctx, queued context.Context, _
 	}
 
 	w.cancelHedge = cancel
-	queued, w.leaveQueue = context.WithCancel(ctx)
+	queued, w.leaveQueue = context.WithTimeout(ctx, judgeEvery)
 	w.hedgeDone = make(chan struct{})
 	w.askedAt = silent
 	w.x.running.Add(1)
@@ -291,7 +283,7 @@ func (w *watch) hedgeAfter() time.Duration {
 }
 
 // endHedge lets the hedge's response win, unless the first engine has sent a token meanwhile. next is nil if the hedge has failed.
-func (w *watch) endHedge(ctx context.Context, next *continuation, settled *atomic.Bool) {
+func (w *watch) endHedge(ctx context.Context, next *continuation, failed *failure, settled *atomic.Bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -316,7 +308,22 @@ func (w *watch) endHedge(ctx context.Context, next *continuation, settled *atomi
 	}
 	cancel()
 	if !w.ended {
-		w.backoff = max(hedgeInterval, 2*w.backoff)
-		w.timer.Reset(w.backoff)
+		w.timer.Reset(w.pauseAfter(failed))
 	}
+}
+
+// pauseAfter returns the time until the next check, after a hedge that has not won. failed is nil if it came too late.
+func (w *watch) pauseAfter(failed *failure) time.Duration {
+	if failed == nil || failed.fromEngine() {
+		w.backoff = max(hedgeInterval, 2*w.backoff)
+		return w.backoff
+	}
+
+	// It has got no engine, and so has cost nothing. If it was waiting in the queue, the next one takes its place at once.
+	w.askedAt = 0
+	wasWaiting := errors.Is(failed.err, context.DeadlineExceeded) && w.x.ctx.Err() == nil
+	if wasWaiting {
+		return 0
+	}
+	return hedgeInterval
 }

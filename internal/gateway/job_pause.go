@@ -71,6 +71,18 @@ func (j *job) runPausable(granted grant, begin func(context.Context) (*attempt, 
 	return a, failed
 }
 
+// continuePausable is runPausable for the rest of the stream.
+func (j *job) continuePausable(r *resumer, granted grant) (next *continuation, failed *failure) {
+	_, failed = j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {
+		next, failed = r.continueOn(ctx, granted, mayHedge)
+		if failed != nil {
+			return nil, failed
+		}
+		return next.attempt, nil
+	})
+	return next, failed
+}
+
 // isLoadedOn reports whether an engine lists the job's model as loaded now.
 func (j *job) isLoadedOn(id cluster.EngineID) bool {
 	engine, isKnown := j.g.deps.View().Target(id)
@@ -290,15 +302,7 @@ func (j *job) unpause() *failure {
 
 	r := s.resumerAfterPause()
 	r.onLoaded = func() { j.pauser.offer(repeatsPrompt, false) }
-	var next *continuation
-	_, failed := j.runPausable(granted, func(ctx context.Context) (_ *attempt, failed *failure) {
-		next, failed = r.continueOn(ctx, granted, mayHedge)
-		if failed != nil {
-			return nil, failed
-		}
-		return next.attempt, nil
-	})
-
+	next, failed := j.continuePausable(r, granted)
 	switch {
 	case failed != nil && errors.Is(failed.err, errSmallWindow):
 		// As with a full engine, the job goes back to the queue. There it waits for another engine than this one.
