@@ -294,6 +294,9 @@ func (j *job) unpause() *failure {
 	claim.PausedOn = s.current.target.ID()
 
 	excluded := slices.Concat(j.tried.InBackoff(time.Now()), j.lackWindow)
+	if j.savesLastResume() {
+		excluded = append(excluded, s.brokenBy...)
+	}
 	granted, err := j.g.lease(j.x, claim, excluded, inQueue)
 	j.search = search{began: time.Now(), deadline: time.Now().Add(j.searchTimeout())}
 	if err != nil {
