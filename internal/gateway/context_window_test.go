@@ -7,6 +7,7 @@ import (
 	"testing"
 
 	"github.com/ollamamax/ollamamax/internal/cluster"
+	"github.com/ollamamax/ollamamax/internal/gateway/local"
 )
 
 func TestATooLongPromptIsTriedElsewhereAndNoFailure(t *testing.T) {
@@ -48,6 +49,21 @@ func TestACountThatAnOllamaHasHalvedShowsATruncation(t *testing.T) {
 		x := &exchange{status: http.StatusOK, truncation: possibleTruncation{window: 4096, leastTokens: 100, bytes: tc.bytes}}
 		if x.detectTruncation(tc.tokens); (x.progress.truncated.Load() == 4096) != tc.cut {
 			t.Errorf("%+v: cut at %d", tc, x.progress.truncated.Load())
+		}
+	}
+}
+
+func TestARefusedPromptCountsAsLostUnlessTheWindowIsKnownToBeLargeEnough(t *testing.T) {
+	const needed = 32768
+	for fit, want := range map[local.Fit]bool{
+		{}:                                     false,
+		{Window: 8192}:                         true,
+		{Window: 8192, Whole: true}:            false,
+		{RefusedTokens: 1}:                     true,
+		{Window: needed, RefusedTokens: 40000}: false,
+	} {
+		if got := new(exchange).losesPrompt(fit, needed); got != want {
+			t.Errorf("%+v: got %t, want %t", fit, got, want)
 		}
 	}
 }

@@ -170,7 +170,7 @@ func (x *exchange) String() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "%v\nsent to %s at %s, ended at %s with status %d (%v); patience %v, deadline %v, private %v, low %v\n",
 		x.request, x.entry.name, clock(x.began), clock(x.ended), x.status, x.err, x.patience, x.deadline, x.private, x.low)
-	for _, v := range x.visits[:min(len(x.visits), 12)] {
+	for _, v := range x.visits[:min(len(x.visits), 24)] {
 		fmt.Fprintln(&b, " ", v)
 	}
 	body := x.received.body
