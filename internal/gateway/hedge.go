@@ -49,17 +49,9 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 		lease = alreadyLeased(provider)
 	}
 
-	return func(ctx, queued context.Context) (*continuation, *failure) {
-		granted, err := lease(queued)
-		if err != nil && !errors.Is(err, context.Canceled) {
-			granted, _ = overflow()
-		}
-		if granted.Lease == nil {
-			return nil, noLease(err)
-		}
-
+	run := func(ctx context.Context, granted grant) (*continuation, *failure) {
 		first.x.attempts.Add(1)
-		stop := g.abortLostHedge(req, silent, granted, yield)
+		stop := g.abortLostHedge(req, silent, granted.Target, yield)
 		defer stop()
 		a, failed := g.start(ctx, first.x, req, granted, noHedge)
 		if failed == nil {
@@ -74,6 +66,16 @@ func (g *Gateway) hedgeRequest(req *request, first *attempt, lost *failover.Trie
 		a.close()
 		lost.Add(granted.ID())
 		return nil, failed
+	}
+	return func(ctx, queued context.Context) (*continuation, *failure) {
+		granted, err := lease(queued)
+		if err != nil && !errors.Is(err, context.Canceled) {
+			granted, _ = overflow()
+		}
+		if granted.Lease == nil {
+			return nil, noLease(err)
+		}
+		return g.runMovable(ctx, first.x, granted, run)
 	}
 }
 
@@ -122,18 +124,20 @@ func (s *stream) hedgeStream(silent time.Duration, yield func()) hedge {
 
 	r := s.resumer()
 	mayEnd := silent >= s.longestSilence()
-	return func(ctx, queued context.Context) (*continuation, *failure) {
-		granted, err := lease(queued)
-		if err != nil {
-			return nil, noLease(err)
-		}
-
-		stop := r.g.abortLostHedge(r.req, a.target, granted, yield)
+	run := func(ctx context.Context, granted grant) (*continuation, *failure) {
+		stop := r.g.abortLostHedge(r.req, a.target, granted.Target, yield)
 		defer stop()
 		if mayWork {
 			return r.outrun(ctx, granted, mayEnd)
 		}
 		return r.takeOver(ctx, granted)
+	}
+	return func(ctx, queued context.Context) (*continuation, *failure) {
+		granted, err := lease(queued)
+		if err != nil {
+			return nil, noLease(err)
+		}
+		return r.g.runMovable(ctx, r.x, granted, run)
 	}
 }
 

@@ -113,9 +113,9 @@ func (s *stream) suspect(silent time.Duration) suspicion {
 
 	ceiling := s.g.cfg().Stall.Ceiling
 	mayWork := s.mayWorkSilently()
-	stallsAfter := ceiling
+	stallsAfter := max(ceiling, maxGapFactor*s.gaps.max)
 	if mayWork && !s.g.runnerState(a).isStill() {
-		stallsAfter = callStallsAfter * ceiling
+		stallsAfter = max(stallsAfter, callStallsAfter*ceiling)
 	}
 
 	switch {

@@ -16,29 +16,15 @@ func (g *Gateway) abortIfDead(target cluster.Target, abort func()) (stop func())
 }
 
 // abortLostHedge calls abort if a hedge's own engine is lost before stop is called. Only one hedge runs at a time, so it would keep a third
-// engine from being asked. An engine that has merely gone silent is given up only if such a third one responds, and one in
-// which the hedge waits for a slot only if a third one is free.
-func (g *Gateway) abortLostHedge(req *request, silent cluster.Target, granted grant, abort func()) (stop func()) {
-	hedged := granted.Target
+// engine from being asked. An engine that has merely gone silent is given up only if such a third one responds.
+func (g *Gateway) abortLostHedge(req *request, silent, hedged cluster.Target, abort func()) (stop func()) {
 	isAlternative := func(r cluster.Replica) bool {
 		isThird := r.ID() != silent.ID() && r.ID() != hedged.ID()
 		return isThird && r.Serves() && r.Node.Punctual()
 	}
 	return abortWhen(func() bool {
-		if granted.tracker().IsQueued() && g.hasFreeEngine(granted.claim, silent, hedged) {
-			return true
-		}
 		return g.isDead(hedged) || (g.unresponsive(hedged) && slices.ContainsFunc(g.deps.View().Holders(req.Key()), isAlternative))
 	}, abort)
-}
-
-// hasFreeEngine reports whether an engine besides the given ones has the claim's model loaded, and a free slot.
-func (g *Gateway) hasFreeEngine(claim *cluster.Claim, besides ...cluster.Target) bool {
-	return slices.ContainsFunc(g.deps.Explain(new(*claim)).Candidates, func(c cluster.Candidate) bool {
-		isGiven := func(t cluster.Target) bool { return t.Node.Name == c.Node && t.ID().Name == c.Engine }
-		isFree := c.Why == "" && c.Loaded && c.Busy < c.Slots
-		return isFree && !slices.ContainsFunc(besides, isGiven)
-	})
 }
 
 func (g *Gateway) isDead(target cluster.Target) bool {

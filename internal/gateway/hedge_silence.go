@@ -165,17 +165,17 @@ func (p *gaps) mean() time.Duration {
 // minGaps is how many gaps it takes to know a stream's rhythm.
 const minGaps = 8
 
+// maxGapFactor is how many times as long as any before a gap must be to count as unusual.
+const maxGapFactor = 3
+
 // limit returns the silence after which another node is asked. It is long compared with the gaps so far.
 func (p *gaps) limit(s Stall) time.Duration {
 	if p.n < minGaps {
 		return s.Ceiling
 	}
 
-	const (
-		meanFactor = 16
-		maxFactor  = 3
-	)
-	unusual := max(s.Floor, meanFactor*p.mean(), maxFactor*p.max)
+	const meanFactor = 16
+	unusual := max(s.Floor, meanFactor*p.mean(), maxGapFactor*p.max)
 	return min(unusual, s.Ceiling)
 }
 

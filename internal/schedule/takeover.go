@@ -39,8 +39,9 @@ func (s *Scheduler) admitTakeover(round *round, b *bid) {
 	b.trial = b.trial && !b.free && !othersWait
 }
 
-// keepSlots closes the engines that a claim waits for to the requests behind it. It also recalls those that wait inside these engines.
-func (round *round) keepSlots(bids []bid) {
+// keepSlots closes the engines that a claim waits for to the requests behind it. Unless its response may yet go on, it also recalls those
+// that wait inside these engines.
+func (round *round) keepSlots(r *cluster.Claim, bids []bid) {
 	for i := range bids {
 		b := &bids[i]
 		if b.free || b.blocked > 0 {
@@ -49,7 +50,8 @@ func (round *round) keepSlots(bids []bid) {
 
 		round.kept = append(round.kept, b.stats)
 		for _, a := range b.state.running {
-			if a.stats == b.stats && a.recall != nil && a.waitsForSlot() {
+			mayRecall := !r.HasStalled && a.recall != nil
+			if mayRecall && a.stats == b.stats && a.waitsForSlot() {
 				a.recalled = true
 				a.recall()
 			}

@@ -113,7 +113,7 @@ func TestAnOllamaThatConvertsDifferentlyCostsThreePrefixesAtMost(t *testing.T) {
 						time.Sleep(time.Second)
 					}
 					expect(t, 200, e.node.Ask("POST", dialect.GenerateRoute, `{"model":"m","keep_alive":0}`))
-					time.Sleep(time.Second)
+					time.Sleep(2 * time.Minute)
 				}
 
 				raw, _ := e.take()
