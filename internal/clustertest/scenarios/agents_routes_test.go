@@ -97,12 +97,13 @@ func (e *agentsEngine) take() (raw []string, arrivals []time.Time) {
 
 func longTask(number int) string { return strings.Repeat(fmt.Sprint(number, " a "), 1500) }
 
+// The time in the system prompt makes each prefix miss. Only where Ollama renders the request does a prefix have its text at all.
 func TestAnOllamaThatConvertsDifferentlyCostsThreePrefixesAtMost(t *testing.T) {
 	t.Parallel()
-	for route, want := range map[string]struct{ useful, useless int }{
-		dialect.ChatCompletionsRoute: {useful: 5},
-		dialect.MessagesRoute:        {useless: 3},
-		dialect.ResponsesRoute:       {useless: 3},
+	for route, want := range map[string]struct{ own, converted int }{
+		dialect.ChatCompletionsRoute: {own: 3},
+		dialect.MessagesRoute:        {converted: 3},
+		dialect.ResponsesRoute:       {converted: 3},
 	} {
 		t.Run(route, func(t *testing.T) {
 			simulate(t, func(t *testing.T, c *clustertest.Cluster) {
@@ -117,9 +118,9 @@ func TestAnOllamaThatConvertsDifferentlyCostsThreePrefixesAtMost(t *testing.T) {
 				}
 
 				raw, _ := e.take()
-				useful := strings.Count(strings.Join(raw, ""), newerText)
-				if useless := len(raw) - useful; useful != want.useful || useless != want.useless {
-					t.Errorf("got %d useful prefixes and %d useless ones, want %+v", useful, useless, want)
+				own := strings.Count(strings.Join(raw, ""), newerText)
+				if converted := len(raw) - own; own != want.own || converted != want.converted {
+					t.Errorf("got %d prefixes with Ollama's text and %d without, want %+v", own, converted, want)
 				}
 			})
 		})
