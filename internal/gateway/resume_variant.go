@@ -28,7 +28,7 @@ func (j *job) successorClaim() *cluster.Claim {
 	hasFailed := j.cause.kind == failover.Broke || j.cause.kind == failover.EngineError
 	claim.AnyVariant = hasFailed && j.stream.mayChangeVariant()
 	claim.SearchEnds = j.searchEnd()
-	claim.Pauser = j.claim.Pauser
+	claim.Pauser = j.stream.claim.Pauser
 	return claim
 }
 
