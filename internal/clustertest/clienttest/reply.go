@@ -75,7 +75,8 @@ type replyParser struct {
 // parseLine parses one line, which may be plain JSON or a part of a server-sent event.
 func (p *replyParser) parseLine(line Line) {
 	data := strings.TrimSpace(strings.TrimPrefix(line.Text, "data:"))
-	if data == "" || strings.HasPrefix(data, "event:") {
+	isComment := strings.HasPrefix(line.Text, ":") // such as a keep-alive
+	if data == "" || isComment || strings.HasPrefix(data, "event:") {
 		return
 	}
 	if data == "[DONE]" {
