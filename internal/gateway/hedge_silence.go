@@ -165,7 +165,7 @@ func (p *gaps) mean() time.Duration {
 // minGaps is how many gaps it takes to know a stream's rhythm.
 const minGaps = 8
 
-// maxGapFactor is how many times as long as any before a gap must be to count as unusual.
+// maxGapFactor is the factor by which a gap must exceed all earlier ones to count as unusual.
 const maxGapFactor = 3
 
 // limit returns the silence after which another node is asked. It is long compared with the gaps so far.

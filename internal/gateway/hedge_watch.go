@@ -63,7 +63,7 @@ var errOvertaken = errors.New("another node responded first")
 // hedgeInterval is the shortest time between two hedges of one response.
 const hedgeInterval = time.Second
 
-// judgeEvery is how long a hedge waits in the queue before it is made anew. By then, the silence may justify more.
+// judgeEvery is how long a hedge waits in the queue before a new one replaces it, which may then be allowed to evict a model.
 const judgeEvery = 5 * time.Second
 
 // start begins to check the silence. If the watch is already running, start only replaces its secondEngine.
@@ -124,7 +124,7 @@ func (w *watch) noteToken() (silent time.Duration, at time.Time) {
 	return silent, w.since
 }
 
-// noteUpload notes that the engine has taken another part of the request's body, so that its silence begins anew.
+// noteUpload notes that the engine has taken another part of the request's body, which resets the measured silence.
 func (w *watch) noteUpload() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
